@@ -89,8 +89,11 @@ pub async fn leave(this: Node) -> Result<types::Left, Failure> {
         let membership = membership(&this)?;
         let view = membership.view().await.ok_or(Stopping)?;
         let has_others = view.members.iter().any(|it| matches!(it.state, State::Alive | State::Suspect));
-        if has_others && !view.left {
+        // A migration must end first, and needs majorities too.
+        if !view.left && (has_others || this.inbox.report().await.ok_or(Stopping)?.is_migrating) {
             check_partitions(&this).await?;
+        }
+        if has_others && !view.left {
             // The last node keeps the core, because nobody else could.
             consensus::give_up_membership(&this.coordination).await?;
         }

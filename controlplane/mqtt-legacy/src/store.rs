@@ -121,6 +121,12 @@ impl Store {
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
+
+    /// The most that [`Self::bytes`] can become in so many partitions, each with its own copy of a body.
+    pub fn bytes_in(&self, partitions: usize) -> u64 {
+        let copies = |it: &Counted| it.items.min(partitions).saturating_sub(1) * it.body.0.len();
+        self.bytes + self.bodies.values().map(copies).sum::<usize>() as u64
+    }
 }
 
 /// The charge for an item and its places in the indexes.

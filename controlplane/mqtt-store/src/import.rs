@@ -31,6 +31,9 @@ pub enum Import<P> {
     Begin(u64, Vec<NodeId>),
     Session(Box<Session<P>>),
     Message(Box<Message<P>>),
+    /// A payload with its number, for the `Sharer`s that follow in this export.
+    Payload(u64, P),
+    Sharer(Box<Message<u64>>),
     /// The common line of a shard.
     Common(Holder),
     /// A state of the queue of a group: its id, its rank, and the last sequence taken from each source.
@@ -143,14 +146,9 @@ impl<P> Import<P> {
                 held: it.held,
                 taken: it.taken,
             })),
-            Self::Message(it) => {
-                let Message { stream, sequence, is_owner, realm, receiver, options, is_shared, payload } =
-                    *it;
-                let payload = place(payload);
-                let message =
-                    Message { stream, sequence, is_owner, realm, receiver, options, is_shared, payload };
-                Import::Message(Box::new(message))
-            }
+            Self::Message(it) => Import::Message(Box::new(it.map(place))),
+            Self::Payload(number, payload) => Import::Payload(number, place(payload)),
+            Self::Sharer(it) => Import::Sharer(it),
             Self::Begin(id, nodes) => Import::Begin(id, nodes),
             Self::Common(holder) => Import::Common(holder),
             Self::Group(id, rank, taken) => Import::Group(id, rank, taken),
@@ -158,5 +156,12 @@ impl<P> Import<P> {
             Self::End(id) => Import::End(id),
             Self::Mark => Import::Mark,
         }
+    }
+}
+
+impl<P> Message<P> {
+    pub fn map<Q>(self, place: impl FnOnce(P) -> Q) -> Message<Q> {
+        let Self { stream, sequence, is_owner, realm, receiver, options, is_shared, payload } = self;
+        Message { stream, sequence, is_owner, realm, receiver, options, is_shared, payload: place(payload) }
     }
 }

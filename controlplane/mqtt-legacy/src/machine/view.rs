@@ -33,6 +33,11 @@ impl Inbox {
         self.directory.session(client_key(realm, client)).map(|entry| self.listed(entry))
     }
 
+    /// The most space that this node's messages take in so many partitions.
+    pub fn bytes_in(&self, partitions: usize) -> u64 {
+        self.store.bytes_in(partitions)
+    }
+
     fn listed(&self, entry: &Entry) -> Listed {
         Listed {
             realm: entry.realm,

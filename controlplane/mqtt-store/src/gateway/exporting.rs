@@ -27,6 +27,9 @@ struct Stream {
     ask_at: Option<Instant>,
 }
 
+/// The number of each shared payload that a stream has, by the stream and the payload's address.
+type Numbers = BTreeMap<(Place, usize), u64>;
+
 impl Exporting {
     pub fn detached(&mut self, place: Place) {
         self.streams.get_mut(&place).into_iter().for_each(|stream| stream.sent = None);
@@ -72,13 +75,15 @@ impl Gateway {
                 .chain(sessions)
                 .chain([(None, Import::SessionsDone)]);
             let second = forwarded.into_iter().chain([(None, Import::End(id))]);
+            let mut numbers = Numbers::new();
             for (is_withheld, (key, import)) in first.map(|it| (false, it)).chain(second.map(|it| (true, it)))
             {
                 let home = key.and_then(|key| self.attachments.by_hash(key));
-                for (_, stream) in exporting.streams.range_mut(home.unwrap_or(0)..=home.unwrap_or(Place::MAX))
-                {
-                    stream.imports.push_back(import.clone());
-                    stream.withheld += usize::from(is_withheld);
+                let places = home.unwrap_or(0)..=home.unwrap_or(Place::MAX);
+                for (&place, stream) in exporting.streams.range_mut(places) {
+                    let before = stream.imports.len();
+                    stream.push(import.clone(), place, &mut numbers);
+                    stream.withheld += if is_withheld { stream.imports.len() - before } else { 0 };
                 }
             }
         }
@@ -98,16 +103,28 @@ impl Gateway {
 }
 
 impl Stream {
+    /// A partition gets a shared payload once, however many of its queues have it.
+    fn push(&mut self, import: Import<Body>, place: Place, numbers: &mut Numbers) {
+        let import = match import {
+            Import::Message(message) if message.is_shared => Import::Sharer(Box::new(message.map(|body| {
+                let next = numbers.len() as u64;
+                *numbers.entry((place, Arc::as_ptr(&body.0).addr())).or_insert_with(|| {
+                    self.imports.push_back(Import::Payload(next, body));
+                    next
+                })
+            }))),
+            other => other,
+        };
+        self.imports.push_back(import);
+    }
+
     fn next_batch(&mut self) -> Batch {
-        let (mut batch, mut payloads, mut count) = (Batch::default(), BTreeMap::new(), 0);
+        let (mut batch, mut count) = (Batch::default(), 0);
         for import in self.imports.range(..self.imports.len() - self.withheld) {
             if batch.bytes() >= BATCH_BYTES {
                 break;
             }
-            let place = |body: Body| {
-                *payloads.entry(Arc::as_ptr(&body.0).addr()).or_insert_with(|| batch.payload(&body.0))
-            };
-            let command = Command::Import(import.clone().map(place));
+            let command = Command::Import(import.clone().map(|body| batch.payload(&body.0)));
             batch.push(&command);
             count += 1;
         }

@@ -41,6 +41,10 @@ impl Gateway {
 
     pub(super) fn tend_room(&mut self) {
         let ((bytes, table_bytes), most) = (self.shares(), self.settings.total_bytes_max);
+        // A migration drops nothing: what it has brought beyond this mark counts as no share.
+        let (mark, machines) = (most / 16 * 13, self.partitions.machines());
+        let imported: u64 = machines.map(|(it, voters)| it.imported_weight() / voters as u64).sum();
+        let bytes = bytes.saturating_sub(imported.saturating_sub(mark));
         let (is_crowded, drops_oldest) =
             (bytes > most - most / 8, self.settings.when_full == WhenFull::DropOldest);
         let room = match is_crowded {
@@ -61,7 +65,7 @@ impl Gateway {
             && self.trim_at.is_none()
             && self.attachments.iter().all(|it| !it.is_trimming)
         {
-            let has_trimmed = self.trim(bytes - most / 16 * 13);
+            let has_trimmed = self.trim(bytes - mark);
             self.trim_at = Some(now + if has_trimmed { TRIM_PAUSE } else { FUTILE_PAUSE });
         }
     }

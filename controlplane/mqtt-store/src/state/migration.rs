@@ -26,7 +26,11 @@ pub struct Migration {
     groups: BTreeMap<u64, Rank>,
     /// The last sequence of each stream of messages.
     taken: BTreeMap<(u64, u64), u64>,
+    /// The shared payloads of the exports that are under way, by their numbers.
+    payloads: BTreeMap<(NodeId, u64), Span>,
     imported_ms: u64,
+    /// The least that the partition's messages have weighed since the last import.
+    weight: u64,
 }
 
 impl Migration {
@@ -38,19 +42,35 @@ impl Migration {
         !self.awaited.is_empty()
     }
 
+    pub fn payloads(&self) -> impl Iterator<Item = Span> {
+        self.payloads.values().copied()
+    }
+
+    /// No more than this is left of the imported messages.
+    pub fn weight(&self) -> u64 {
+        self.weight
+    }
+
+    pub fn note_weight(&mut self, weight: u64) {
+        self.weight = self.weight.min(weight);
+    }
+
     pub fn give_up(&mut self, node: NodeId) {
         self.awaited.remove(&node);
     }
 
     /// Whether it remembers imports, so that a node which comes late doubles nothing.
     pub fn has_memory(&self) -> bool {
-        !self.origins.is_empty() || !self.taken.is_empty() || !self.groups.is_empty()
+        !(self.origins.is_empty()
+            && self.taken.is_empty()
+            && self.groups.is_empty()
+            && self.payloads.is_empty())
     }
 
     /// After `age_max_ms`, the messages of such a node have expired anyway.
     pub fn sweep(&mut self, now_ms: u64, age_max_ms: u64) {
         if !self.is_running() && self.imported_ms.abs_diff(now_ms) >= age_max_ms {
-            (self.origins, self.groups, self.taken) = Default::default();
+            (self.origins, self.groups, self.taken, self.payloads) = Default::default();
         }
     }
 
@@ -98,6 +118,16 @@ impl Partition {
             Import::Message(message) if migration.takes(node, message.is_owner) => {
                 self.import_message(*message)
             }
+            Import::Payload(number, span) if migration.active.contains(&node) => {
+                migration.payloads.insert((node, number), span);
+            }
+            Import::Sharer(message) if migration.takes(node, message.is_owner) => {
+                match migration.payloads.get(&(node, message.payload)).copied() {
+                    Some(span) => self.import_message(message.map(|_| span)),
+                    // A recovery has lost its entry.
+                    None => self.core.effects.count(|it| &mut it.records_damaged, 1),
+                }
+            }
             Import::Common(holder) if migration.awaited.contains_key(&node) => {
                 if let Some(data_plane) = self.data_plane_of(&holder, holder.node == node) {
                     // A line may have had several mailboxes.
@@ -117,6 +147,7 @@ impl Partition {
             }
             Import::End(id) => {
                 migration.active.remove(&node);
+                migration.payloads.retain(|(sender, _), _| *sender != node);
                 migration.done.insert(node, id);
                 migration.give_up(node);
             }
@@ -127,9 +158,12 @@ impl Partition {
             Import::Begin(..)
             | Import::Session(_)
             | Import::Message(_)
+            | Import::Payload(..)
+            | Import::Sharer(_)
             | Import::Common(_)
             | Import::Group(..) => {}
         }
+        self.migration.weight = self.core.usage.weight();
     }
 
     /// None: the holder's data plane has been replaced. `is_sure`: the holder's own node serves it, and so

@@ -92,7 +92,8 @@ impl Machine for Partition {
         let items =
             self.sessions.values().flat_map(|session| session.items()).chain(self.core.outbox.items());
         let wills = self.sessions.values().filter_map(|session| Some(session.will?.1));
-        items.map(|item| item.span).chain(wills).filter(|span| span.bytes > 0).collect()
+        let spans = items.map(|item| item.span).chain(wills).chain(self.migration.payloads());
+        spans.filter(|span| span.bytes > 0).collect()
     }
 
     fn live_bytes(&self) -> u64 {
@@ -104,6 +105,7 @@ impl Machine for Partition {
         let Some(command) = decode(&mut entry.commands) else { return 1 };
         self.core.now_ms = entry.wall_ms;
         let work = self.carry_out(entry, command);
+        self.migration.note_weight(self.core.usage.weight());
         self.publish_news();
         work + COMMAND_WORK
     }

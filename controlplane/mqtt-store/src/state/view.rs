@@ -28,6 +28,11 @@ impl Partition {
         (self.core.usage.weight(), self.core.index.table_bytes)
     }
 
+    /// The most that the messages from release 0.1.0 still weigh.
+    pub(crate) fn imported_weight(&self) -> u64 {
+        self.migration.weight()
+    }
+
     /// The sizes of the queues that could make room.
     pub(crate) fn queue_weights(&self) -> impl Iterator<Item = u64> {
         let fills = self.sessions.values().map(|session| session.queue.fill());

@@ -131,3 +131,23 @@ fn the_sessions_of_a_node_that_misses_the_migration_go_on_and_get_its_messages_l
         assert_eq!(texts, ["new", "old"], "{copies} copies");
     }
 }
+
+#[test]
+fn a_migration_stores_a_shared_message_once_for_each_partition_and_drops_none() {
+    let mut cluster = Cluster::old(1, 1, Settings { total_bytes_max: 1 << 20, ..settings(1) });
+    let clients = Vec::from_iter((0..12).map(|client| client.to_string()));
+    clients.iter().for_each(|client| cluster.absent_subscriber(0, client, "t"));
+    let texts = ["a", "b", "c"].map(|letter| letter.repeat(280_000));
+    cluster.publish(0, "t", &texts.each_ref().map(String::as_str));
+    cluster.kill(0);
+    cluster.nodes[0].is_old = false;
+    cluster.heal();
+    assert!(cluster.run_until(10_000, |it| it.nodes[0].file.is_none()));
+    cluster.run(1_000);
+    let (stored, partitions) = (cluster.sum(|it| it.bytes), u64::from(cluster.partition_settings.count));
+    assert!((1 << 20..partitions * 850_000).contains(&stored), "{stored} bytes");
+    cluster.publish(0, "t", &["new"]);
+    for client in clients {
+        assert!(cluster.collect(0, &client) == [&texts[0], &texts[1], &texts[2], "new"], "client {client}");
+    }
+}

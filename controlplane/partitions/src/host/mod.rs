@@ -135,6 +135,10 @@ impl<M: Machine> Partitions<M> {
         }
     }
 
+    pub fn settings(&self) -> &Settings {
+        &self.shared.settings
+    }
+
     pub fn configure(&mut self, settings: Settings) {
         self.shared.settings = settings;
         self.plan_soon();

@@ -236,7 +236,7 @@ impl Broker {
                 format!("the event was published, and is not retained for certain: {reason}")
             }
             Outcome::Undeposited(reason) => {
-                format!("the event was published, but lasting MQTT sessions may not get it: {reason}")
+                format!("the event was published, but persistent MQTT sessions may not get it: {reason}")
             }
         };
         if exists {

@@ -65,7 +65,7 @@ impl Broker {
             cx.env.metrics.count(Counter::LimitReached);
             // A will cannot be retried, so at least the connected clients get it.
             let Some(request) = request else { return Deposited::No };
-            let text = "too many messages wait to be stored for lasting MQTT sessions";
+            let text = "too many messages wait to be stored for persistent MQTT sessions";
             cx.refuse(slot, context::Request::Publish, request, RouterError::Unavailable, text);
             return Deposited::Refused;
         }

@@ -142,7 +142,6 @@ fn hand_over(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
     if let Some(will) = client_of(sessions, slot).will.take() {
         wills::publish_will(sessions, slot, &will);
     }
-    sessions.router.cx.env.lines.forget_deposited(slot);
 }
 
 const fn reason_of(cause: Cause<'_>) -> Reason {

@@ -108,6 +108,7 @@ impl<F: Frontends> Sessions<F> {
         authorizer::close_queue(self, slot);
         let cx = &mut self.router.cx;
         cx.routes.realms[session.realm].sessions -= 1;
+        cx.env.lines.forget_deposited(slot);
         cx.env.metrics.count(Counter::SessionsClosed);
         cx.env.claims.push(Claim::Left { session: session.id }, &mut cx.env.metrics);
         if !session.silent {

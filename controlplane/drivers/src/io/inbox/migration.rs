@@ -120,10 +120,10 @@ impl Migration {
     }
 
     /// Whether the disk can take the replicas beside the old file, if all nodes have as much as this one.
-    pub fn fits(&mut self, disk: &LogDisk, nodes: &Nodes) -> bool {
+    pub fn fits(&mut self, disk: &LogDisk, nodes: &Nodes, partitions: u16) -> bool {
         let Some(legacy) = self.legacy() else { return true };
-        let bytes =
-            legacy.machine.status().bytes * (1 + nodes.alive().len()).min(partitions::REPLICAS) as u64;
+        let replicas = (1 + nodes.alive().len()).min(partitions::REPLICAS) as u64;
+        let bytes = legacy.machine.bytes_in(partitions.into()) * replicas;
         let fits = disk.has_room_for(bytes);
         if !fits && !std::mem::replace(&mut self.has_warned, true) {
             warn!(bytes, "the MQTT sessions move into the partitions once this disk has room for them");

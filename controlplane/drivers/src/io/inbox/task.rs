@@ -148,7 +148,7 @@ impl Task {
     fn describe_presence(&mut self, now: Instant) {
         let is_legacy = self.migration.legacy().is_some();
         let needs_legacy = self.migration.is_held_up(&self.nodes, self.owner_wait)
-            || !self.migration.fits(&self.disk, &self.nodes);
+            || !self.migration.fits(&self.disk, &self.nodes, self.gateway.partitions().settings().count);
         self.review_at = (is_legacy || needs_legacy).then_some(now + REVIEW_PERIOD);
         self.presence = Presence {
             allows_set: self.presence.has_joined && self.nodes.may_found() && !needs_legacy,

@@ -16,7 +16,9 @@ use router::env::lines::Continuation;
 pub(super) fn publish_wills(router: &mut Router<Conns>, ticket: u64, realm: RealmId, wills: &[(u8, Body)]) {
     let cx = &router.cx;
     let realm = cx.routes.find(realm).filter(|realm| cx.routes.realms[*realm].settings.is_some());
-    let Some(realm) = realm.filter(|_| !cx.env.draining && !cx.env.lines.is_crowded()) else {
+    // During a stall the client may have returned, and the inbox may have dropped the will.
+    let is_recent = cx.relay.stalled_since(cx.env.now).is_none();
+    let Some(realm) = realm.filter(|_| is_recent && !cx.env.draining && !cx.env.lines.is_crowded()) else {
         return report_wills(&mut router.cx, ticket, 0);
     };
     wills
