@@ -69,3 +69,16 @@ fn cpu_time_is_that_of_all_processes_of_the_node() {
     let comparison = loadgen("compare data.json whole.json --threshold 1e9");
     assert!(comparison.contains("only one file counts the whole node"), "{comparison}");
 }
+
+#[test]
+fn a_curve_starts_and_ends_its_own_node() {
+    let folder = tempfile::tempdir().unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_loadgen"))
+        .args("curve --cores 1 --rounds 1 --load calls --warmup 0 --duration 200ms".split(' '))
+        .env("TMPDIR", folder.path())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stdout).contains("1 core: rpc 16 callers"), "{output:?}");
+    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0, "the node's folder is removed");
+}

@@ -25,6 +25,7 @@ use std::net::SocketAddr;
 pub enum Setup {
     Nothing,
     Subscribe { topic: String },
+    SubscribePrefix { prefix: String },
     Register { procedures: Vec<String> },
 }
 
@@ -385,11 +386,14 @@ impl Frames {
         let (code, uris) = match setup {
             Setup::Nothing => return 0,
             Setup::Subscribe { topic } => (code::SUBSCRIBE, std::slice::from_ref(topic)),
+            Setup::SubscribePrefix { prefix } => (code::SUBSCRIBE, std::slice::from_ref(prefix)),
             Setup::Register { procedures } => (code::REGISTER, procedures.as_slice()),
         };
+        let options = [("match", Field::Str("prefix"))];
+        let options = &options[..usize::from(matches!(setup, Setup::SubscribePrefix { .. }))];
         for (request, uri) in (1..).zip(uris) {
             self.message(out, |serializer, message| {
-                encode::id_dict_uri(serializer, message, code, request, &[], uri)
+                encode::id_dict_uri(serializer, message, code, request, options, uri)
             });
         }
         uris.len()

@@ -5,6 +5,7 @@ use crate::mqtt::MqttPlan;
 use crate::mqtt::options::MqttOptions;
 use crate::options::{Common, Endpoint, Load, OptionsError, PeerName, REALM, SerializerName};
 use crate::peer::{Envelope, PeerPlan, Protocol};
+use crate::topics::{Below, own_topic};
 use codec::mqtt::check_topic;
 use codec::wamp::Serializer;
 use std::net::SocketAddr;
@@ -73,7 +74,19 @@ impl<'a> Connections<'a> {
     }
 
     pub fn plan(&self, serializer: Serializer, setup: Setup, role: RelayRole, group: u32) -> ClientPlan {
-        let serves = matches!(setup, Setup::Subscribe { .. } | Setup::Register { .. });
+        self.plan_below(serializer, setup, role, group, Below::Nothing)
+    }
+
+    /// As [`Connections::plan`], for a connection that uses topics below that of its group.
+    pub fn plan_below(
+        &self,
+        serializer: Serializer,
+        setup: Setup,
+        role: RelayRole,
+        group: u32,
+        below: Below,
+    ) -> ClientPlan {
+        let serves = setup != Setup::Nothing;
         let kinds = match role {
             _ if self.load.is_none() => (serves.then_some("idle"), None),
             RelayRole::Sink => (Some("topic"), None),
@@ -82,9 +95,9 @@ impl<'a> Connections<'a> {
             RelayRole::Both => (Some("result"), Some("call")),
         };
         let opening = match self.peer() {
-            Some(PeerName::Nats) => self.other(Protocol::Nats, kinds, group),
-            Some(PeerName::Redis) => self.other(Protocol::Redis, kinds, group),
-            _ if self.is_bare() => self.mqtt(kinds, group),
+            Some(PeerName::Nats) => self.other(Protocol::Nats, kinds, group, below),
+            Some(PeerName::Redis) => self.other(Protocol::Redis, kinds, group, below),
+            _ if self.is_bare() => self.mqtt(kinds, group, below),
             _ if self.load.is_some_and(|load| load.relay) => {
                 Opening::Relay { preamble: preamble(role, group) }
             }
@@ -100,13 +113,19 @@ impl<'a> Connections<'a> {
         ClientPlan { address, framing: self.endpoint.framing, serializer, opening }
     }
 
-    fn other(&self, protocol: Protocol, (subscribe, publish): Kinds, group: u32) -> Opening {
+    fn other(&self, protocol: Protocol, (subscribe, publish): Kinds, group: u32, below: Below) -> Opening {
         let topic = |kind: &str| format!("{}.{kind}.{group}", self.common.prefix);
-        let publish = publish.map(|kind| Envelope::new(protocol, &topic(kind), self.payload_bytes()));
-        Opening::Peer(PeerPlan { protocol, subscribe: subscribe.map(topic), publish })
+        let publish = publish.map(topic).map(|topic| match below {
+            Below::Own { publisher, count } => {
+                Envelope::in_turn(&own_topic(&topic, '.', publisher, 0, count), count, self.payload_bytes())
+            }
+            Below::Nothing | Below::All => Envelope::new(protocol, &topic, self.payload_bytes()),
+        });
+        let subscribe = subscribe.map(|kind| topic(kind) + if below == Below::All { ".>" } else { "" });
+        Opening::Peer(PeerPlan { protocol, subscribe, publish })
     }
 
-    fn mqtt(&self, (subscribe, publish): Kinds, group: u32) -> Opening {
+    fn mqtt(&self, (subscribe, publish): Kinds, group: u32, below: Below) -> Opening {
         let Common { mqtt, prefix, realm, authid, .. } = self.common;
         let in_realm = || format!("{realm}/{}", authid.as_deref().unwrap_or_default());
         Opening::Mqtt(MqttPlan {
@@ -116,8 +135,8 @@ impl<'a> Connections<'a> {
             // Every broker must accept 23 letters and digits.
             client_id: format!("loadgen{:016x}", fastrand::u64(..)),
             user_name: if realm == REALM { authid.clone() } else { Some(in_realm()) },
-            filters: subscribe.map(|kind| mqtt.filters(prefix, kind, group)).unwrap_or_default(),
-            topics: publish.map(|kind| mqtt.topics(prefix, kind, group)).unwrap_or_default(),
+            filters: subscribe.map(|kind| mqtt.filters(prefix, kind, group, below)).unwrap_or_default(),
+            topics: publish.map(|kind| mqtt.topics(prefix, kind, group, below)).unwrap_or_default(),
             payload_bytes: self.payload_bytes(),
             upgrade: (self.endpoint.host.clone(), self.endpoint.path.clone()),
         })

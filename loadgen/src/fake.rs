@@ -173,7 +173,11 @@ impl State {
                 self.send_ids(peer, code::REGISTERED, &[request, 1]);
             }
             Message::Publish { request, options, topic, payload } => {
-                for receiver in self.topics.get(&*topic).cloned().unwrap_or_default() {
+                // Only prefixes end with a dot.
+                let fits = |uri: &str| uri == topic || uri.ends_with('.') && topic.starts_with(uri);
+                let wanted = self.topics.iter().filter(|(uri, _)| fits(uri));
+                let receivers: Vec<u64> = wanted.flat_map(|(_, peers)| peers).copied().collect();
+                for receiver in receivers {
                     self.events += 1;
                     let copies = match fault {
                         Fault::DropEvery(every) if self.events.is_multiple_of(every) => 0,

@@ -17,12 +17,14 @@ mod cores;
 mod fake;
 mod idle;
 mod io;
+mod launch;
 mod mqtt;
 mod node;
 mod options;
 mod outbox;
 mod output;
 mod peer;
+mod placement;
 mod process;
 mod pubsub;
 mod report;
@@ -36,6 +38,7 @@ mod status;
 mod tally;
 mod template;
 mod tls;
+mod topics;
 mod window;
 mod workload;
 
@@ -60,6 +63,10 @@ enum Failure {
     Run(#[from] RunError),
     #[error(transparent)]
     Status(#[from] status::StatusError),
+    #[error(transparent)]
+    Launch(#[from] launch::LaunchError),
+    #[error("cannot find the CPUs of this process: {0}")]
+    Cpus(#[source] std::io::Error),
     #[error("cannot write {path}: {source}")]
     Write { path: String, source: std::io::Error },
     #[error("cannot encode the result: {0}")]
@@ -78,6 +85,7 @@ pub fn main() -> ExitCode {
         Some(Command::Run(scenario)) => execute(scenario),
         Some(Command::Report(options)) => results::collect::report(&options),
         Some(Command::Compare(options)) => results::compare::compare(&options),
+        Some(Command::Curve(options)) => results::curve::curve(&options),
     };
     match done {
         Ok(true) => ExitCode::SUCCESS,
@@ -120,6 +128,7 @@ fn measure(scenario: &Scenario) -> Result<Report, Failure> {
             let endpoint = common.endpoint()?;
             let how = describe(load, common, &endpoint);
             let mut what = format!("pubsub {publishers} to {subscribers} on {topics} topics, {how}");
+            what.extend(options.topics_each.map(|count| format!(", topics for each publisher: {count}")));
             what.extend(options.publisher_serializer.map(|name| format!(", publishers {name:?}")));
             what.extend(options.acknowledge.then_some(", acknowledged"));
             let parts = scenario::pubsub(options, &endpoint)?;

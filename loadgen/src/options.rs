@@ -3,6 +3,7 @@
 use crate::mqtt::options::MqttOptions;
 use crate::results::collect::ReportOptions;
 use crate::results::compare::CompareOptions;
+use crate::results::curve::CurveOptions;
 use crate::tls::TlsTarget;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use codec::transport::Framing;
@@ -32,6 +33,8 @@ pub enum Command {
     Report(ReportOptions),
     /// Says what changed beyond the noise between two results; exits with 1 on a regression.
     Compare(CompareOptions),
+    /// Starts nodes with 1, 2, 4... cores on this machine, and draws throughput against the number of cores.
+    Curve(CurveOptions),
 }
 
 #[derive(Subcommand, Clone, Debug)]
@@ -55,6 +58,10 @@ pub struct PubSubOptions {
     /// Number of topics.
     #[arg(short = 'T', long, default_value_t = 1)]
     pub topics: u32,
+    /// Each publisher uses N topics of its own in turn, below the topic that it shares with its subscribers.
+    /// These subscribe with one wildcard.
+    #[arg(long, value_name = "N", conflicts_with_all = ["relay", "subtopics", "wildcard"])]
+    pub topics_each: Option<u32>,
     /// Request PUBLISHED; a message then also stays in the window until it is acknowledged.
     #[arg(long, conflicts_with = "peer")]
     pub acknowledge: bool,
@@ -119,7 +126,7 @@ pub struct Load {
     pub relay: bool,
     /// The target is a broker of this protocol, at --address. Calls and results use a pair of topics.
     #[arg(long, value_enum, requires = "address")]
-    #[arg(conflicts_with_all = ["relay", "serializer", "transport", "authid", "far_address", "protocol"])]
+    #[arg(conflicts_with_all = ["relay", "serializer", "transport", "authid", "protocol"])]
     pub peer: Option<PeerName>,
 }
 
@@ -349,7 +356,7 @@ fn parse_url(url: &str) -> Result<(Framing, bool, String, String), OptionsError>
 }
 
 /// Parses `10s`, `500ms`, `2m` or a number of seconds.
-fn parse_duration(text: &str) -> Result<Duration, String> {
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let digits = text.find(|character: char| !character.is_ascii_digit() && character != '.');
     let (number, unit) = text.split_at(digits.unwrap_or(text.len()));
     let number: f64 = number.parse().map_err(|_| format!("{text}: no number"))?;

@@ -1,9 +1,10 @@
 //! Enough of NATS and Redis to put the same loads on other brokers. It does no IO.
 //!
-//! A connection subscribes to one topic at most and publishes to one at most, without acknowledgements.
-//! Messages carry the bare payload.
+//! A connection has one subscription at most, and publishes without acknowledgements. Messages carry the bare
+//! payload.
 
 use crate::client::{ClientError, Result, Step, take};
+use crate::topics::Rotation;
 use std::ops::Range;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,6 +25,7 @@ pub struct PeerPlan {
 pub struct Envelope {
     head: Vec<u8>,
     payload_bytes: usize,
+    rotation: Option<Rotation>,
 }
 
 impl Envelope {
@@ -34,13 +36,22 @@ impl Envelope {
                 format!("*3\r\n$7\r\nPUBLISH\r\n${}\r\n{topic}\r\n${payload_bytes}\r\n", topic.len()).into()
             }
         };
-        Self { head, payload_bytes }
+        Self { head, payload_bytes, rotation: None }
+    }
+
+    /// For NATS: publishes to the `count` topics of a publisher in turn, of which `first` is one.
+    pub fn in_turn(first: &str, count: u32, payload_bytes: usize) -> Self {
+        let rotation = Rotation::new(count, format!(" {payload_bytes}\r\n").len());
+        Self { rotation: Some(rotation), ..Self::new(Protocol::Nats, first, payload_bytes) }
     }
 
     /// Publishes the payload of a workload's WAMP message. In MessagePack that is the end of the message.
     #[inline]
-    pub fn write(&self, message: &[u8], out: &mut Vec<u8>) {
+    pub fn write(&mut self, message: &[u8], out: &mut Vec<u8>) {
         out.extend_from_slice(&self.head);
+        if let Some(rotation) = &mut self.rotation {
+            rotation.write(out);
+        }
         out.extend_from_slice(&message[message.len() - self.payload_bytes..]);
         out.extend_from_slice(b"\r\n");
     }
@@ -228,6 +239,13 @@ mod tests {
                 assert_eq!(steps(protocol, &input, piece_bytes).unwrap(), ["ready", "a\nb", "a\nb"]);
             }
         }
+    }
+
+    #[test]
+    fn an_envelope_uses_its_topics_in_turn() {
+        let (mut envelope, mut out) = (Envelope::in_turn("t.0", 2, 1), Vec::new());
+        (0..3).for_each(|_| envelope.write(b"x", &mut out));
+        assert_eq!(out, b"PUB t.0 1\r\nx\r\nPUB t.1 1\r\nx\r\nPUB t.0 1\r\nx\r\n");
     }
 
     #[test]

@@ -1,5 +1,8 @@
 //! Publishers and subscribers. Publisher `p` and subscriber `s` share a topic if `p % T == s % T`.
 //!
+//! With `--topics-each`, a publisher numbers its messages across all its topics, so their order is checked
+//! across topics too.
+//!
 //! Each topic with all its sessions belongs to one thread, so threads do not share windows.
 
 use crate::checker::{Checker, Verdict};
@@ -8,6 +11,7 @@ use crate::outbox::Outbox;
 use crate::senders::{Plan, Senders};
 use crate::tally::Tally;
 use crate::template::{INTACT_CHECK_PERIOD, Shape, Template, argument, read_head};
+use crate::topics::own_topic;
 use crate::workload::{Phases, Turn, Workload};
 use codec::wamp::message::code;
 use codec::wamp::{Message, decode};
@@ -59,7 +63,16 @@ impl PubSub {
         let mut receivers = vec![u32::from(acknowledge); topics as usize];
         subscribers.iter().for_each(|subscriber| receivers[subscriber.topic as usize] += 1);
         let senders = Senders::new(&plan, |shape, source| {
-            let template = Template::publish(shape, &plan.topic(source), acknowledge);
+            let topic = plan.topic(source);
+            let template = match plan.topics_each {
+                Some(count) => Template::publish_in_turn(
+                    shape,
+                    &own_topic(&topic, '.', source, 0, count),
+                    count,
+                    acknowledge,
+                ),
+                None => Template::publish(shape, &topic, acknowledge),
+            };
             (template, receivers[(source % topics) as usize])
         });
         let mut sources = vec![None; plan.senders.total as usize];
@@ -196,6 +209,7 @@ mod tests {
         Plan {
             uris: 1,
             prefix: "t".into(),
+            topics_each: None,
             receivers: Side { here: vec![0, 1], total: 2, serializer: Serializer::MsgPack },
             senders: Side { here: vec![0], total: 1, serializer: Serializer::Json },
             payload_bytes: 40,

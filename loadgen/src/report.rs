@@ -247,7 +247,7 @@ impl Report {
 /// The warning for a generator that was too busy to show what the router can do.
 pub fn limit_warning(own_busy: f64) -> Option<String> {
     let percent = own_busy * 100.0;
-    let advice = "spread the load with --threads";
+    let advice = "give it more cores (in a single run, with --threads)";
     (own_busy >= OWN_BUSY_MAX)
         .then(|| format!("loadgen's own core was {percent:.0} % busy and may be the limit: {advice}"))
 }

@@ -216,6 +216,7 @@ mod tests {
         Plan {
             uris: 1,
             prefix: "t".into(),
+            topics_each: None,
             receivers: Side { here: vec![0], total: 1, serializer: Serializer::Json },
             senders: Side { here: vec![0], total: 1, serializer: Serializer::Cbor },
             payload_bytes: 24,

@@ -526,6 +526,16 @@ mod tests {
     }
 
     #[test]
+    fn changing_topics_are_checked_like_one() {
+        let line = "pubsub -P 4 -S 4 -T 2 --topics-each 12 --window 8";
+        let tally = clean(line, Framing::RawSocket).tally;
+        assert_eq!(tally.delivered, 2 * tally.sent);
+        let router = FakeRouter::start(Framing::RawSocket, Fault::RepeatEvery(3));
+        let tally = outcome(line, Framing::RawSocket, router.address).unwrap().tally;
+        assert!(tally.duplicated > 0 && tally.lost == 0, "{tally:?}");
+    }
+
+    #[test]
     fn a_router_that_delivers_nothing_is_detected() {
         let router = FakeRouter::start(Framing::RawSocket, Fault::DropEvery(1));
         let patience = Duration::from_millis(900);

@@ -12,6 +12,7 @@ use crate::pubsub::PubSub;
 use crate::rpc::Rpc;
 use crate::run::Part;
 use crate::senders::{Pace, Plan, Side};
+use crate::topics::Below;
 use codec::transport::Framing;
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -28,6 +29,13 @@ pub fn pubsub(options: &PubSubOptions, endpoint: &Endpoint) -> Result<Vec<Part<P
     }
     check_count("topics", topics)?;
     check_count("publishers", publishers)?;
+    let topics_each = options.topics_each;
+    if topics_each.is_some_and(|count| !(1..=OWN_TOPICS_MAX / publishers).contains(&count)) {
+        return refuse(format!("--topics-each must be at least 1, and at most {OWN_TOPICS_MAX} in all"));
+    }
+    if topics_each.is_some() && options.load.peer == Some(PeerName::Redis) {
+        return refuse("--topics-each is for WAMP, MQTT and NATS");
+    }
     if options.load.relay && (publishers > topics || topics > 1 << 16 || options.acknowledge) {
         return refuse("--relay allows one publisher per topic, 65536 topics and no acknowledgements");
     }
@@ -45,13 +53,23 @@ pub fn pubsub(options: &PubSubOptions, endpoint: &Endpoint) -> Result<Vec<Part<P
             serializer,
         };
         let sides = [side(subscribers, subscriber_serializer), side(publishers, publisher_serializer)];
-        let plan = plan(topics, sides, &options.common, &options.load, &connections);
+        let plan = Plan { topics_each, ..plan(topics, sides, &options.common, &options.load, &connections) };
         let subscriber = |index: &u32| {
-            let setup = Setup::Subscribe { topic: plan.topic(*index) };
-            connections.plan(subscriber_serializer, setup, RelayRole::Sink, index % topics)
+            let (setup, below) = match topics_each {
+                Some(_) => (Setup::SubscribePrefix { prefix: plan.topic(*index) + "." }, Below::All),
+                None => (Setup::Subscribe { topic: plan.topic(*index) }, Below::Nothing),
+            };
+            connections.plan_below(subscriber_serializer, setup, RelayRole::Sink, index % topics, below)
         };
         let publisher = |index: &u32| {
-            connections.plan(publisher_serializer, Setup::Nothing, RelayRole::Source, index % topics)
+            let below = topics_each.map_or(Below::Nothing, |count| Below::Own { publisher: *index, count });
+            connections.plan_below(
+                publisher_serializer,
+                Setup::Nothing,
+                RelayRole::Source,
+                index % topics,
+                below,
+            )
         };
         let plans = plan.receivers.here.iter().map(subscriber).chain(plan.senders.here.iter().map(publisher));
         Part { plans: plans.collect(), workload: PubSub::new(plan, options.acknowledge) }
@@ -179,17 +197,24 @@ fn plan(uris: u32, sides: [Side; 2], common: &Common, load: &Load, connections: 
     let [receivers, senders] = sides;
     let (prefix, pace) = (common.prefix.clone(), pace(load, senders.here.len(), senders.total));
     let (payload_bytes, relay, peer) = (load.payload, load.relay, connections.is_bare());
-    Plan { uris, prefix, receivers, senders, payload_bytes, pace, relay, peer }
+    Plan { uris, prefix, topics_each: None, receivers, senders, payload_bytes, pace, relay, peer }
 }
 
 fn pace(load: &Load, mine: usize, all: u32) -> Pace {
     load.rate.map_or(Pace::Window(load.window), |rate| Pace::Rate(rate * mine as f64 / f64::from(all)))
 }
 
-fn check_load(load: &Load, endpoint: &Endpoint) -> Result<(), OptionsError> {
-    if !(STAMP_BYTES..=PAYLOAD_BYTES_MAX).contains(&load.payload) {
+/// # Errors
+/// No message can have a payload of this size.
+pub fn check_payload(bytes: usize) -> Result<(), OptionsError> {
+    if !(STAMP_BYTES..=PAYLOAD_BYTES_MAX).contains(&bytes) {
         return refuse(format!("--payload must be from {STAMP_BYTES} to {PAYLOAD_BYTES_MAX}"));
     }
+    Ok(())
+}
+
+fn check_load(load: &Load, endpoint: &Endpoint) -> Result<(), OptionsError> {
+    check_payload(load.payload)?;
     if !(1..=WINDOW_MAX).contains(&load.window) {
         return refuse(format!("--window must be from 1 to {WINDOW_MAX}"));
     }
@@ -225,6 +250,8 @@ pub fn thread_note(common: &Common, parts: usize) -> Option<String> {
 }
 
 const WINDOW_MAX: u32 = 1 << 24;
+/// Of all publishers together. For MQTT, each is a string in memory.
+const OWN_TOPICS_MAX: u32 = 10_000_000;
 const RATE_MAX: f64 = 1e9;
 /// Descriptors reserved for purposes other than connections.
 const DESCRIPTORS_SPARE: u64 = 32;
@@ -276,6 +303,19 @@ mod tests {
     }
 
     #[test]
+    fn one_wildcard_covers_the_topics_of_a_group_in_every_protocol() {
+        for (protocol, wildcard, topic) in [
+            ("--protocol wamp", "prefix: \"loadgen.topic.1.\"", "Nothing"),
+            ("--protocol mqtt", "[\"loadgen/x/topic1/#\"]", "\"loadgen/x/topic1/3/19\"]"),
+            ("--peer nats --address 127.0.0.1:1", "\"loadgen.topic.1.>\"", "count: 20"),
+        ] {
+            let parts = pubsub_parts(&format!("pubsub -P 4 -S 2 -T 2 --topics-each 20 {protocol}")).unwrap();
+            let [subscriber, publisher] = [1, 5].map(|index| format!("{:?}", parts[0].plans[index]));
+            assert!(subscriber.contains(wildcard) && publisher.contains(topic), "{subscriber}\n{publisher}");
+        }
+    }
+
+    #[test]
     fn more_threads_than_topics_are_not_used() {
         let parts = pubsub_parts("pubsub --threads 4").unwrap();
         assert_eq!(parts.len(), 1);
@@ -288,6 +328,9 @@ mod tests {
         for wrong in [
             "pubsub -P 2 -S 1 -T 2",
             "pubsub -T 0",
+            "pubsub --topics-each 0",
+            "pubsub -P 1000 --topics-each 10001",
+            "pubsub --topics-each 2 --peer redis --address 127.0.0.1:1",
             "pubsub --payload 15",
             "pubsub --payload 16777216",
             "pubsub --window 0",

@@ -15,6 +15,8 @@ pub struct Plan {
     /// Number of topics or procedures in the whole run.
     pub uris: u32,
     pub prefix: String,
+    /// How many topics of its own each publisher uses in turn.
+    pub topics_each: Option<u32>,
     /// Subscribers or callees.
     pub receivers: Side,
     /// Publishers or callers.
@@ -188,6 +190,7 @@ impl Senders {
         let stamp = Stamp { time_ns: due_ns, source: sender.source, sequence };
         sender.sent += 1;
         sender.template.write_stamped(sender.sent, stamp, &mut self.scratch);
+        sender.template.rotate(&mut self.scratch);
         outbox.message(self.first_connection + index, &self.scratch);
         if let Some(window) = &mut sender.window {
             window.send(sender.receivers);

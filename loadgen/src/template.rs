@@ -5,6 +5,7 @@
 //! ```
 
 use crate::blob::{Coding, STAMP_BYTES, Stamp};
+use crate::topics::Rotation;
 use codec::wamp::encode::{self, Field};
 use codec::wamp::{OwnedValue, Payload, Serializer};
 
@@ -80,6 +81,7 @@ pub struct Template {
     id_at: usize,
     payload_at: usize,
     payload_bytes: usize,
+    rotation: Option<Rotation>,
 }
 
 impl Template {
@@ -90,6 +92,15 @@ impl Template {
         Self::build(shape, |out, request| {
             encode::publish(shape.serializer, out, request, options, topic, payload(shape));
         })
+    }
+
+    /// A PUBLISH to the `count` topics of a publisher, of which `first` ends with the number 0.
+    pub fn publish_in_turn(shape: &Shape, first: &str, count: u32, acknowledge: bool) -> Self {
+        let template = Self::publish(shape, first, acknowledge);
+        let other = Self::publish(shape, &format!("{}1", &first[..first.len() - 1]), acknowledge);
+        let bytes_after = template.bytes.iter().zip(&other.bytes).rev().position(|(one, two)| one != two);
+        let bytes_after = bytes_after.expect("the topics differ, so the messages do");
+        Self { rotation: Some(Rotation::new(count, bytes_after)), ..template }
     }
 
     pub fn call(shape: &Shape, procedure: &str) -> Self {
@@ -111,7 +122,7 @@ impl Template {
         let tail_bytes = shape.args.len() - shape.payload_start - shape.payload_bytes + shape.closing_bytes();
         let payload_at = bytes.len() - shape.payload_bytes - tail_bytes;
         let Shape { serializer, coding, payload_bytes, .. } = *shape;
-        Self { serializer, coding, bytes, id_at, payload_at, payload_bytes }
+        Self { serializer, coding, bytes, id_at, payload_at, payload_bytes, rotation: None }
     }
 
     /// Replaces `out` with the message with this request id and stamp.
@@ -119,6 +130,14 @@ impl Template {
     pub fn write_stamped(&self, request: u64, stamp: Stamp, out: &mut Vec<u8>) {
         let payload_at = self.write_head(request, out);
         self.coding.write(stamp, &mut out[payload_at..]);
+    }
+
+    /// Gives the message in `out` the next topic, if the template has several.
+    #[inline]
+    pub fn rotate(&mut self, out: &mut [u8]) {
+        if let Some(rotation) = &mut self.rotation {
+            rotation.write(out);
+        }
     }
 
     /// Replaces `out` with the message with this request id and the payload of another message, which must
@@ -262,6 +281,22 @@ mod tests {
                     panic!("{out:?}")
                 };
                 assert_eq!((request, argument(shape.serializer, echo)), (id, payload));
+            }
+        }
+    }
+
+    #[test]
+    fn topics_change_in_turn_whatever_the_request_id() {
+        let mut out = Vec::new();
+        for shape in shapes() {
+            let mut template = Template::publish_in_turn(&shape, "t.00", 11, false);
+            for (index, id) in IDS.into_iter().enumerate() {
+                template.write_stamped(id, Stamp { time_ns: 0, source: 0, sequence: 0 }, &mut out);
+                template.rotate(&mut out);
+                let Ok(Message::Publish { request, topic, .. }) = decode(shape.serializer, &out) else {
+                    panic!("not a PUBLISH: {out:?}")
+                };
+                assert_eq!((request, topic.into_owned()), (id, format!("t.{:02}", index % 11)));
             }
         }
     }

@@ -1,5 +1,6 @@
 //! The options of MQTT loads, and the topics and filters that follow from them.
 
+use crate::topics::{Below, own_topic};
 use clap::{Args, ValueEnum, value_parser};
 use codec::mqtt::{Qos, Version};
 
@@ -47,12 +48,15 @@ impl MqttOptions {
         Qos::new(self.qos).unwrap_or_default()
     }
 
-    pub fn topics(&self, prefix: &str, kind: &str, group: u32) -> Vec<String> {
-        self.split(format!("{prefix}/x/{kind}{group}"))
+    pub fn topics(&self, prefix: &str, kind: &str, group: u32, below: Below) -> Vec<String> {
+        let topic = format!("{prefix}/x/{kind}{group}");
+        let Below::Own { publisher, count } = below else { return self.split(topic) };
+        (0..count).map(|index| own_topic(&topic, '/', publisher, index, count)).collect()
     }
 
-    pub fn filters(&self, prefix: &str, kind: &str, group: u32) -> Vec<String> {
-        self.split(format!("{prefix}/{}/{kind}{group}", if self.wildcard { "+" } else { "x" }))
+    pub fn filters(&self, prefix: &str, kind: &str, group: u32, below: Below) -> Vec<String> {
+        let filter = format!("{prefix}/{}/{kind}{group}", if self.wildcard { "+" } else { "x" });
+        if below == Below::All { vec![filter + "/#"] } else { self.split(filter) }
     }
 
     fn split(&self, topic: String) -> Vec<String> {

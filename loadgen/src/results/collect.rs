@@ -78,14 +78,12 @@ impl Set {
 
 /// Returns whether there were no faults.
 pub fn report(options: &ReportOptions) -> Result<bool, Failure> {
-    let name = options.out.trim_end_matches(".html").trim_end_matches(".json");
-    let (json, html) = (format!("{name}.json"), format!("{name}.html"));
+    let [json, html] = file_names(&options.out);
     check_paths(options, Path::new(&json))?;
     let save = |results: &mut Results| {
         results.title = options.title.clone().or(results.title.take());
         results.commit = options.commit.clone().or(results.commit.take());
-        replace_file(&json, &serde_json::to_string_pretty(results)?)?;
-        replace_file(&html, &page::render(results))
+        save(results, &options.out)
     };
     let results = if options.files.is_empty() {
         run(options, save)?
@@ -116,12 +114,28 @@ fn check_paths(options: &ReportOptions, json: &Path) -> Result<(), OptionsError>
         "report takes saved results as plain arguments, and --out names its files: leave out --json".into()
     } else if json.canonicalize().is_ok_and(is_input) {
         format!("the report would overwrite its input {}: choose another --out", json.display())
-    } else if !json.with_file_name(".").is_dir() {
-        format!("--out {}: no such folder", options.out)
     } else {
-        return Ok(());
+        return check_folder(&options.out);
     };
     Err(OptionsError(why))
+}
+
+/// The files that `--out` names: the JSON and the page.
+pub(super) fn file_names(out: &str) -> [String; 2] {
+    let name = out.trim_end_matches(".html").trim_end_matches(".json");
+    [format!("{name}.json"), format!("{name}.html")]
+}
+
+pub(super) fn check_folder(out: &str) -> Result<(), OptionsError> {
+    let [json, _] = file_names(out);
+    let exists = Path::new(&json).with_file_name(".").is_dir();
+    if exists { Ok(()) } else { Err(OptionsError(format!("--out {out}: no such folder"))) }
+}
+
+pub(super) fn save(results: &Results, out: &str) -> Result<(), Failure> {
+    let [json, html] = file_names(out);
+    replace_file(&json, &serde_json::to_string_pretty(results)?)?;
+    replace_file(&html, &page::render(results))
 }
 
 /// Writes atomically, so an interruption leaves the earlier rounds readable.

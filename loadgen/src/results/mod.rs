@@ -5,6 +5,7 @@
 mod chart;
 pub mod collect;
 pub mod compare;
+pub mod curve;
 mod page;
 
 use crate::Failure;
@@ -147,6 +148,8 @@ fn percent(share: f64) -> String {
 }
 
 const DASH: &str = "–";
+/// Only the rounds of `loadgen curve` have it.
+const NODE_CORES: &str = "/node/cores";
 const UNKNOWN: &str = "unknown";
 const MESSAGE_FIGURES: &[Figure] = &[
     Figure {

@@ -2,7 +2,9 @@
 //! escapes it.
 
 use super::chart::{bars, element};
-use super::{DASH, Figure, Load, MESSAGE_FIGURES, Results, SESSION_FIGURES, UNKNOWN, number, percent};
+use super::{
+    DASH, Figure, Load, MESSAGE_FIGURES, NODE_CORES, Results, SESSION_FIGURES, UNKNOWN, number, percent,
+};
 use crate::report::{MIB, limit_warning};
 use serde_json::Value;
 
@@ -12,7 +14,8 @@ pub fn render(results: &Results) -> String {
     let commit = ("commit", results.commit.clone().unwrap_or_else(|| UNKNOWN.into()));
     let facts: String =
         facts.iter().chain([&commit]).map(|(key, text)| element("dt", key) + &element("dd", text)).collect();
-    let overview = overview(results, "Message loads, medians", MESSAGE_FIGURES)
+    let overview = curve(results)
+        + &overview(results, "Message loads, medians", MESSAGE_FIGURES)
         + &overview(results, "Session loads, medians", SESSION_FIGURES);
     let sections: String = results.loads.iter().map(section).collect();
     let [title, heading] = ["title", "h1"].map(|tag| element(tag, title));
@@ -26,11 +29,27 @@ pub fn warnings(load: &Load) -> Vec<String> {
         warnings.push(format!("round {index} had faults: {}", round["faults"]));
     }
     warnings.extend(load.summary("/own_busy").and_then(|busy| limit_warning(busy.median)));
+    if load.rounds.iter().any(|round| round["node"]["shares_cpus"] == true) {
+        warnings.push("the load shared the node's CPUs, so messages per second understate the node".into());
+    }
     for pointer in ["/router_fault", "/cores/shards_fault"] {
         warnings
             .extend(load.rounds.iter().find_map(|round| round.pointer(pointer)?.as_str()).map(String::from));
     }
     warnings
+}
+
+pub fn cores(count: f64) -> String {
+    format!("{count} {}", if count > 1.0 { "cores" } else { "core" })
+}
+
+/// The chart of `loadgen curve`; nothing for other results.
+fn curve(results: &Results) -> String {
+    let point = |load: &Load| {
+        Some((cores(load.summary(NODE_CORES)?.median), load.summary("/delivered_per_second")?.median))
+    };
+    let points: Vec<_> = results.loads.iter().filter_map(point).collect();
+    bars("Messages per second by the node's cores", &points, 1.0, number)
 }
 
 /// A row for each load that is judged by these figures.
