@@ -1,15 +1,18 @@
 //! Signalbox, two relays and the other brokers on the `PATH`, in one interleaved run with one generator.
 //!
 //! The relay `topic` routes each message by its topic; the goals are ratios to it. The relay `bare` forwards
-//! bytes without looking at them. docs/operating/loadgen.md has the options. Without `--bench`, a few
-//! messages of each load go through each server.
+//! bytes without looking at them. These loads use one topic for each publisher, on one core; `layouts` has
+//! those with many topics, cores and nodes. docs/operating/loadgen.md has the options. Without `--bench`, a
+//! few messages of each load go through each server.
 
+mod layouts;
 mod topic;
 
 use benchkit::loads::{Figure, Loadgen, Options, median};
-use benchkit::peers::PEERS;
+use benchkit::peers::{PEERS, Peer};
 use benchkit::servers::{Cpus, Result, Server};
 use std::net::TcpListener;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 struct Load {
@@ -37,7 +40,7 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let done = match &arguments[..] {
         [flag, name, address, cpu] if flag == "--serve" => serve(name, address, cpu),
-        _ => Bench::start(arguments).and_then(|bench| bench.run()),
+        _ => Settings::parse(arguments).and_then(|settings| run(&settings)),
     };
     done.inspect_err(|error| eprintln!("side_by_side: {error}"))
         .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
@@ -55,49 +58,81 @@ fn serve(name: &str, address: &str, cpu: &str) -> Result<()> {
     }
 }
 
-struct Bench {
+fn run(settings: &Settings) -> Result<()> {
+    let only = &settings.options.only;
+    let mut names: Vec<_> = LOADS.iter().map(|load| load.name.to_owned()).collect();
+    if names.iter().any(|name| name.contains(only)) {
+        Bench::start(settings)?.run()?;
+    }
+    names.extend(layouts::names());
+    if !names.iter().any(|name| name.contains(only)) {
+        return Err(format!("--only {only}: the loads are {names:?}").into());
+    }
+    if settings.is_measured { layouts::run(settings) } else { layouts::smoke(settings) }
+}
+
+struct Settings {
     is_measured: bool,
     options: Options,
     cpus: Cpus,
-    /// Signalbox comes first.
-    servers: Vec<Server>,
+    baseline: Option<PathBuf>,
+    /// The chosen brokers that are installed, with their programs.
+    peers: Vec<(&'static Peer, PathBuf)>,
 }
 
-impl Bench {
-    fn start(mut arguments: Vec<String>) -> Result<Self> {
+impl Settings {
+    fn parse(mut arguments: Vec<String>) -> Result<Self> {
         let is_measured = arguments.iter().any(|argument| argument == "--bench");
-        let (baseline, peers) = (take(&mut arguments, "--baseline")?, take(&mut arguments, "--peers")?);
+        let (baseline, names) = (take(&mut arguments, "--baseline")?, take(&mut arguments, "--peers")?);
         let options = if is_measured {
             Options::parse(&[vec!["--rounds".into(), "5".into()], arguments].concat())?
         } else {
             Options { rounds: 1, seconds: 0.02, only: String::new() }
         };
-        if !LOADS.iter().any(|load| load.name.contains(&options.only)) {
-            return Err(
-                format!("--only {}: the loads are {:?}", options.only, LOADS.map(|load| load.name)).into()
-            );
-        }
-        let cpus = Cpus::allowed()?;
-        let mut servers = vec![Server::node("signalbox", &benchkit::servers::signalbox(), cpus)?];
-        if let Some(binary) = baseline {
-            servers.push(Server::node("baseline", binary.as_ref(), cpus)?);
-        }
-        servers.push(Server::relay("topic", "--peer=mqtt", cpus.server)?);
-        servers.push(Server::relay("bare", "--relay", cpus.server)?);
-        let all = PEERS.map(|peer| peer.name).join(",");
-        for name in peers.as_ref().unwrap_or(&all).split(',').filter(|name| *name != "none") {
+        let (all, mut peers) = (PEERS.map(|peer| peer.name).join(","), Vec::new());
+        for name in names.as_ref().unwrap_or(&all).split(',').filter(|name| *name != "none") {
             let peer = PEERS.iter().find(|peer| peer.name == name || peer.program == name);
             let peer = peer.ok_or_else(|| format!("--peers {name}: choose none, or some of {all}"))?;
             match peer.find() {
-                Some(program) => servers.push(peer.start(&program, cpus.server)?),
+                Some(program) => peers.push((peer, program)),
                 None => println!("skipped side_by_side, {name}: {} is not on the PATH", peer.program),
             }
         }
-        Ok(Self { is_measured, options, cpus, servers })
+        Ok(Self {
+            is_measured,
+            options,
+            cpus: Cpus::allowed()?,
+            baseline: baseline.map(PathBuf::from),
+            peers,
+        })
+    }
+}
+
+struct Bench<'a> {
+    is_measured: bool,
+    options: &'a Options,
+    cpus: Cpus,
+    /// Signalbox comes first.
+    servers: Vec<Server>,
+}
+
+impl<'a> Bench<'a> {
+    fn start(settings: &'a Settings) -> Result<Self> {
+        let cpus = settings.cpus;
+        let mut servers = vec![Server::node("signalbox", &benchkit::servers::signalbox(), cpus)?];
+        if let Some(binary) = &settings.baseline {
+            servers.push(Server::node("baseline", binary, cpus)?);
+        }
+        servers.push(Server::relay("topic", "--peer=mqtt", cpus.server)?);
+        servers.push(Server::relay("bare", "--relay", cpus.server)?);
+        for (peer, program) in &settings.peers {
+            servers.push(peer.start(program, cpus.server)?);
+        }
+        Ok(Self { is_measured: settings.is_measured, options: &settings.options, cpus, servers })
     }
 
     fn run(&self) -> Result<()> {
-        let (Options { rounds, seconds, only }, Cpus { server, load }) = (&self.options, self.cpus);
+        let (Options { rounds, seconds, only }, Cpus { server, load }) = (self.options, self.cpus);
         if !self.is_measured {
             LOADS.iter().try_for_each(|load| self.rounds(load).map(drop))?;
             println!("side_by_side: {} servers lost no message", self.servers.len());

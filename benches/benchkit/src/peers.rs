@@ -1,7 +1,7 @@
 //! Other brokers: their defaults, but without persistence and without Nagle's algorithm where it can be
 //! switched off.
 
-use crate::servers::{Result, Server, pin};
+use crate::servers::{Result, Server, pin_to};
 use serde_json::json;
 use std::fs;
 use std::os::unix::process::CommandExt;
@@ -32,17 +32,25 @@ impl Peer {
         std::path::absolute(files.find(|file| file.is_file())?).ok()
     }
 
-    /// Pins the peer before it starts, so that its runtime sizes itself for one CPU.
     pub fn start(&self, program: &Path, cpu: u32) -> Result<Server> {
+        self.start_with(program, vec![cpu], &[])
+    }
+
+    /// Pins the peer before it starts, so that its runtime sizes itself for these CPUs.
+    pub fn start_with(&self, program: &Path, cpus: Vec<u32>, arguments: &[String]) -> Result<Server> {
         let mut server = Server::start(self.name, |folder, address| {
             let mut command = Command::new(program);
-            command.args((self.configure)(folder, address.port())?.split(' ')).current_dir(folder);
+            command
+                .args((self.configure)(folder, address.port())?.split(' '))
+                .args(arguments)
+                .current_dir(folder);
             // SAFETY: the closure makes one system call and does not allocate.
-            unsafe { command.pre_exec(move || pin(cpu)) };
+            unsafe { command.pre_exec(move || pin_to(&cpus)) };
             Ok(command)
         })?;
         // Crossbar routes in a worker process, and other programs may be started by a wrapper.
         let pid = child_of(server.child.id()).unwrap_or(server.child.id());
+        server.pids = vec![pid];
         server.extra.push(format!("--router-pid={pid}"));
         server.extra.extend(self.protocol.map(|protocol| format!("--peer={protocol}")));
         Ok(server)

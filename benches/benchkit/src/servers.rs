@@ -1,4 +1,4 @@
-//! The servers that benches measure, each in its own process, on loopback and pinned to one CPU.
+//! The servers that benches measure, each in its own process, on loopback and pinned to their CPUs.
 
 use rustix::process::{Pid, Signal};
 use rustix::thread::CpuSet;
@@ -34,6 +34,8 @@ pub struct Server {
     pub address: SocketAddr,
     /// The options that the load generator needs for this server.
     pub extra: Vec<String>,
+    /// The processes that route. Of a node, the data plane comes first.
+    pub pids: Vec<u32>,
     pub child: Child,
     folder: tempfile::TempDir,
 }
@@ -52,7 +54,7 @@ impl Server {
         // SAFETY: the closure makes one system call and does not allocate.
         unsafe { command.pre_exec(end_with_bench) };
         let child = command.spawn().map_err(|error| format!("{:?}: {error}", command.get_program()))?;
-        let mut server = Self { name, address, extra: Vec::new(), child, folder };
+        let mut server = Self { name, address, extra: Vec::new(), pids: vec![child.id()], child, folder };
         server.wait_for(|| TcpStream::connect(address).ok())?;
         Ok(server)
     }
@@ -74,12 +76,24 @@ impl Server {
     }
 
     pub fn node_for(transport: &str, name: &'static str, binary: &Path, cpus: Cpus) -> Result<Self> {
+        Self::node_with(transport, name, binary, (&[cpus.server], cpus.load), "")
+    }
+
+    /// A node with a shard on each of `cores`, its control plane on `control`, and further TOML `tables`.
+    pub fn node_with(
+        transport: &str,
+        name: &'static str,
+        binary: &Path,
+        (cores, control): (&[u32], u32),
+        tables: &str,
+    ) -> Result<Self> {
         let mut server = Self::start(name, |folder, address| {
-            let (config, data, Cpus { server, load }) = (folder.join("node.toml"), folder.join("data"), cpus);
+            let (config, data) = (folder.join("node.toml"), folder.join("data"));
+            let cores = cores.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
             let text = format!(
-                "data_dir = {data:?}\ncores = \"{server}\"\ncontrol.cpus = \"{load}\"\n\
+                "data_dir = {data:?}\ncores = \"{cores}\"\ncontrol.cpus = \"{control}\"\n\
                  admin.address = \"127.0.0.1:0\"\n\
-                 [[listener]]\ntransport = \"{transport}\"\naddress = \"{address}\"\n"
+                 [[listener]]\ntransport = \"{transport}\"\naddress = \"{address}\"\n{tables}"
             );
             fs::write(&config, text)?;
             let mut command = Command::new(binary);
@@ -91,6 +105,9 @@ impl Server {
             let admin = fs::read_to_string(&file).ok()?.trim().parse().ok()?;
             is_ready(admin).ok()?.then_some(admin)
         })?;
+        let status: serde_json::Value = serde_json::from_str(&testkit::http::get(admin, "/status")?.body)?;
+        let data_plane = status["data_plane"]["pid"].as_u64().ok_or("/status names no data plane")?;
+        server.pids.insert(0, data_plane.try_into()?);
         server.extra = vec!["--router-pid=auto".into(), format!("--admin={admin}")];
         Ok(server)
     }
@@ -125,8 +142,13 @@ pub fn signalbox() -> PathBuf {
 
 /// Pins the calling thread.
 pub fn pin(cpu: u32) -> io::Result<()> {
+    pin_to(&[cpu])
+}
+
+/// Confines the calling thread to these CPUs.
+pub fn pin_to(cpus: &[u32]) -> io::Result<()> {
     let mut set = CpuSet::new();
-    set.set(cpu as usize);
+    cpus.iter().for_each(|cpu| set.set(*cpu as usize));
     Ok(rustix::thread::sched_setaffinity(None, &set)?)
 }
 
