@@ -24,6 +24,7 @@ mod mqtt;
 mod operations;
 mod relay;
 mod releases;
+mod restarts;
 mod resumption;
 mod retained;
 mod rules;

@@ -151,7 +151,7 @@ fn circles(mut imports: Imports) -> Imports {
 #[rustfmt::skip]
 const SHARD_PARTS: &[&str] = &[
     "tls", "secrets", "usage", "config", "output", "feed", "session", "conn", "pushback", "service", "wamp",
-    "mqtt", "resume", "http", "gateway", "upkeep", "drain",
+    "mqtt", "resume", "http", "gateway", "upkeep", "drain", "shedding",
 ];
 /// Files that put the parts together.
 const COMPOSITION: &[&str] = &[

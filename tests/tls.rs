@@ -1,6 +1,8 @@
 //! TLS for clients of a real node: versions, names, certificates of clients, renewal, and those who speak
 //! something else.
 
+mod tickets;
+
 use codec::wamp::Serializer;
 use rcgen::date_time_ymd;
 use rustls::crypto::ring::cipher_suite;
@@ -362,6 +364,12 @@ fn the_kernel_encrypts_where_it_can() {
             socket.set_read_timeout(Some(PATIENCE)).expect("a time-out");
             let tls = ClientConnection::new(config.clone(), NAME.try_into().expect("a name"));
             let mut stream = StreamOwned::new(tls.expect("a connection"), socket);
+            stream.flush().expect("a handshake");
+            // The kernel takes over after the ticket.
+            while suite.tls13().is_some() && stream.conn.tls13_tickets_received() == 0 {
+                assert!(stream.conn.read_tls(&mut stream.sock).expect("a ticket") > 0);
+                stream.conn.process_new_packets().expect("a good ticket");
+            }
             stream.write_all(&RAW_HELLO).expect("written");
             stream.read_exact(&mut [0; 4]).expect("the answer");
             stream
@@ -424,7 +432,7 @@ fn every_revocation_list_of_an_authority_counts() {
 /// Runs shell commands in a folder. False, and says so, if there is no `openssl`.
 fn with_openssl(folder: &Folder, script: &str) -> bool {
     if std::process::Command::new("openssl").arg("version").output().is_err() {
-        let _ = writeln!(std::io::stderr(), "skipped certificates of openssl: it is not installed");
+        let _ = writeln!(std::io::stderr(), "skipped a test with openssl: it is not installed");
         return false;
     }
     let output = std::process::Command::new("bash").args(["-ec", script]).current_dir(folder.path()).output();

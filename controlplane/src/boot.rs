@@ -280,6 +280,7 @@ async fn serve(
     tokio::spawn(reload.clone().follow_tls_files());
     tokio::spawn(reload.clone().follow_data_planes(uplink_state.clone()));
     tokio::spawn(admin::clients::serve_clients(orders.clone(), keys));
+    let departure = announce_departure(inbox.clone(), reload.clone(), stop.clone());
     let admin =
         Admin { membership: membership.clone(), reload, facts, orders, first, operator, is_open, origins };
     tokio::spawn(admin.serve(admin_listener));
@@ -310,7 +311,7 @@ async fn serve(
         lock: data_dir.join(DATA_LOCK),
         drain_max,
     };
-    tokio::spawn(announce_departure(inbox.clone(), stop.clone()));
+    tokio::spawn(departure);
     let data_plane = Supervisor::new(command, uplink_state, stop.clone(), handle.clone()).run();
     if let SupervisorEnd::GaveUp(status) = bridge.beside(data_plane, &data_dir, needs_bridge).await {
         return Err(BootError::GaveUp { status });
@@ -327,8 +328,9 @@ async fn serve(
     ended()
 }
 
-async fn announce_departure(inbox: InboxHandle, mut stop: watch::Receiver<Stop>) {
+async fn announce_departure(inbox: InboxHandle, reload: Reload, mut stop: watch::Receiver<Stop>) {
     if stop.wait_for(|stop| *stop >= Stop::Drain).await.is_ok() {
+        tokio::time::sleep(reload.drain_lead_max().await).await;
         inbox.announce_departure();
     }
 }

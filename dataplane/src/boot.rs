@@ -8,13 +8,14 @@
 //! connections and never answer them.
 
 use crate::cpus::{self, CpuError, Placement};
+use crate::io::keeper::Keeper;
 use crate::io::kernel_tls;
 use crate::io::logins::{self, LoginsPlan};
 use crate::io::memlock::{self, MemlockError};
 use crate::io::uplink::{UplinkEnd, UplinkPlan};
-use crate::io::{Features, Plan, ProbeError, Running, SpawnError, Waker};
+use crate::io::{Features, Inherited, Plan, ProbeError, Running, SpawnError, Waker};
 use crate::reload::{self, Files, InUse};
-use crate::uplink::Identity;
+use crate::uplink::{DrainSettings, Identity};
 use base::ids::BootEpoch;
 use model::config::{Config, Listener, Outbound};
 use model::noise::{Entropy, Purpose, Terms};
@@ -109,9 +110,10 @@ fn probe_kernel_tls(mut config: Config) -> Config {
 }
 
 /// The addresses of optional listeners that another process has, such as another broker.
-fn taken_optional_addresses(config: &Config) -> Vec<SocketAddr> {
+fn taken_optional_addresses(config: &Config, inherited: &Inherited) -> Vec<SocketAddr> {
     let optional = config.listeners.iter().filter(|listener| listener.optional);
-    let taken = optional.filter(|listener| !crate::io::is_free(listener.address));
+    let taken =
+        optional.filter(|it| !inherited.has_port(it.address.port()) && !crate::io::is_free(it.address));
     let skip = |Listener { transport, address, .. }: &Listener| {
         let transport = transport.name();
         tracing::info!(transport, %address, "an optional listener is skipped: its address is in use");
@@ -135,9 +137,11 @@ fn with_bridge_listener(mut config: Config, folder: &File) -> Config {
 
 fn start_and_wait(config: Config, process: Process) -> Result<UplinkEnd, BootError> {
     let signals = block_signals().map_err(|source| BootError::System { what: "signals", source })?;
+    let descriptors = raise_descriptor_limit();
+    let (keeper, inherited) = Keeper::find();
+    let inherited = Inherited::new(inherited);
     create_folder(&config.data_dir)?;
     let _lock = lock_folder(&config.data_dir)?;
-    let descriptors = raise_descriptor_limit();
     let placement = Placement::decide(&config.cores, &config.control.cpus, &cpus::allowed()?)?;
     // From here on, all threads that are not shards, including those of libraries, avoid the shards' CPUs.
     if let Err(error) = cpus::restrict_process(&placement.helpers) {
@@ -151,16 +155,14 @@ fn start_and_wait(config: Config, process: Process) -> Result<UplinkEnd, BootErr
     let epoch = BootEpoch(random_number()?);
     let folder = File::open(&config.data_dir).map_err(system("the socket of the bridge"))?;
     let mut served = probe_kernel_tls(config.clone());
-    let skipped = taken_optional_addresses(&served);
+    let skipped = taken_optional_addresses(&served, &inherited);
     served.skip_listeners(&skipped);
     served.io.ring_entries = rings.entries;
     // Before the files are read, so that no change is missed.
     let watch = FileWatch::new(&served, &read_file);
-    let running_with = Renewal {
-        secrets: Secrets::read(&served)?,
-        tls: ListenerTls::read(&served)?,
-        config: served.clone(),
-    };
+    let (secrets, node_secret) = (Secrets::read(&served)?, login_secret(&config)?);
+    let tls = ListenerTls::read(&served)?.with_tickets(&served, secrets.as_ref(), node_secret);
+    let running_with = Renewal { secrets, tls, config: served.clone() };
     let plan = Plan {
         config: with_bridge_listener(served.clone(), &folder),
         descriptors: client_descriptors(descriptors, shards),
@@ -175,22 +177,25 @@ fn start_and_wait(config: Config, process: Process) -> Result<UplinkEnd, BootErr
         secrets: (0..shards).map(|_| random()).collect::<Result<_, _>>()?,
         uplink_waker: waker.clone(),
     };
-    let mut running = crate::io::spawn_shards(plan)?;
+    let mut running = crate::io::spawn_shards(plan, inherited)?;
     drop(folder);
     // The listener of the bridge is not announced.
     running.listening.remove(served.listeners.len());
     let identity = identity(&served, epoch, &running);
     log_start(&identity, &placement.helpers, &running);
+    if let Err(error) = keeper.keep(running.worth_keeping) {
+        tracing::warn!(%error, "the listening sockets will not outlive this data plane");
+    }
     (process.serves)();
     let in_use = InUse::new(&config, epoch);
-    let files = Files { last: Arc::new(running_with), watch, skipped };
+    let files = Files { last: Arc::new(running_with), watch, skipped, node_secret };
     let reload = reload::start(process, in_use, files, waker.clone()).map_err(system("the reload thread"))?;
     let handles = running.shards.into_iter();
     let (shards, mut threads): (Vec<_>, Vec<_>) =
         handles.map(|shard| ((shard.feed, shard.waker), (shard.cpu, shard.thread))).unzip();
     let logins = LoginsPlan {
         limits: config.logins.clone(),
-        secret: login_secret(&config)?,
+        secret: node_secret,
         seed: random()?,
         cpus: placement.helpers.len(),
         requests: running.logins,
@@ -226,7 +231,8 @@ fn relay_configs(config: &Config, shards: usize) -> Result<Vec<RelayConfig>, Boo
 }
 
 /// The secret from which challenges for unknown users are derived. It is the same on all nodes and after a
-/// restart; otherwise fake challenges could be told from real ones.
+/// restart; otherwise fake challenges could be told from real ones. A node outside a cluster also derives
+/// its TLS tickets from it.
 fn login_secret(config: &Config) -> Result<[u8; 32], BootError> {
     if let Some(Secrets { keys, .. }) = Secrets::read(config)? {
         return Ok(keys.first().derive("signalbox challenges for unknown users"));
@@ -264,7 +270,7 @@ fn identity(config: &Config, epoch: BootEpoch, running: &Running) -> Identity {
         shards: running.shards.len(),
         version: VERSION.to_owned(),
         listeners: places.map(|(name, address)| (name.to_owned(), address.to_string())).collect(),
-        drain_timeout: config.timeouts.drain,
+        drain: DrainSettings::of(config),
     }
 }
 

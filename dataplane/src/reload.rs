@@ -41,6 +41,8 @@ pub struct Files {
     pub watch: FileWatch,
     /// Addresses of the optional listeners that this data plane does not have.
     pub skipped: Vec<SocketAddr>,
+    /// For the TLS tickets of a node outside a cluster.
+    pub node_secret: [u8; 32],
 }
 
 struct Reader {
@@ -86,6 +88,7 @@ impl Reader {
         let watch = FileWatch::new(&config, &read_file);
         let secrets = Secrets::read(&config).map_err(|error| chain(&error))?;
         let tls = ListenerTls::read(&config).map_err(|error| chain(&error))?;
+        let tls = tls.with_tickets(&config, secrets.as_ref(), self.files.node_secret);
         (self.process.log)(&config.log);
         let changes = self.in_use.apply(&settings);
         let (later, now): (Vec<_>, Vec<_>) =
@@ -110,7 +113,8 @@ impl Reader {
         if let Some(secrets) = &mut secrets {
             secrets.tls = read_tls(config)?;
         }
-        let renewal = Renewal { config: config.clone(), secrets, tls: ListenerTls::read(config)? };
+        let tls = ListenerTls::read(config)?.with_tickets(config, secrets.as_ref(), self.files.node_secret);
+        let renewal = Renewal { config: config.clone(), secrets, tls };
         tracing::info!("the data plane has read the changed files for TLS");
         self.send(renewal);
         Ok(())

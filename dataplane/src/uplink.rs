@@ -16,6 +16,8 @@
 //! shards learn of the loss, and fail their pending requests themselves.
 
 use crate::uplink::apis::Apis;
+use crate::uplink::drain::Drain;
+pub use crate::uplink::drain::{DRAIN_GRACE, DrainSettings};
 use crate::uplink::policies::Policies;
 use base::ids::{BootEpoch, ShardId, ShardSet, SnapshotVersion};
 use base::limits::LINK_FRAME_BYTES_MAX;
@@ -38,8 +40,6 @@ pub const REFUSED_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the control plane may take to send `Welcome` once it has accepted the connection.
 pub const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
 pub const STATS_INTERVAL: Duration = Duration::from_secs(1);
-/// How much longer than `timeouts.drain` the shards may take to close their connections.
-pub const DRAIN_GRACE: Duration = Duration::from_secs(1);
 /// Frames that may wait for the socket. When it is full, shard reports wait in their channel.
 pub const OUTBOX_FRAMES_MAX: usize = 64;
 /// Longest reason sent in `Refused`, bytes.
@@ -56,7 +56,7 @@ pub struct Identity {
     pub version: String,
     /// (transport name, address) of each listener.
     pub listeners: Vec<(String, String)>,
-    pub drain_timeout: Duration,
+    pub drain: DrainSettings,
 }
 
 /// An action for the driver.
@@ -70,6 +70,8 @@ pub enum Output {
     Logins(LoginChange),
     /// Close the connection. There is no need to call [`Uplink::disconnected`].
     Close { reason: String },
+    /// No data plane follows this one, which ends within this time.
+    Stopping { within: Duration },
     /// End the process; `clean` if every shard has drained.
     Exit { clean: bool },
 }
@@ -93,13 +95,6 @@ enum Phase {
     Established { stats_at: Instant },
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Drain {
-    No,
-    Until(Instant),
-    Over,
-}
-
 #[derive(Debug)]
 pub struct Uplink {
     identity: Identity,
@@ -109,7 +104,6 @@ pub struct Uplink {
     /// The version that `Welcome` named.
     protocol: u32,
     drain: Drain,
-    drained: ShardSet,
     /// The latest version passed to the shards.
     offered: SnapshotVersion,
     /// The version that each shard uses.
@@ -132,12 +126,11 @@ impl Uplink {
     pub fn new(identity: Identity, now: Instant) -> Self {
         let shards = identity.shards;
         Self {
+            drain: Drain::new(identity.drain.clone(), shards),
             identity,
             phase: Phase::Away { retry_at: now },
             link: UplinkId(0),
             protocol: LINK_PROTOCOL,
-            drain: Drain::No,
-            drained: ShardSet::EMPTY,
             offered: SnapshotVersion::default(),
             taken: vec![SnapshotVersion::default(); shards],
             taken_reported: SnapshotVersion::default(),
@@ -169,7 +162,7 @@ impl Uplink {
         let Identity { epoch, pid, shards, version, listeners, .. } = self.identity.clone();
         self.push(Up::Hello { protocol: LINK_PROTOCOL, epoch, pid, shards: shards as u8, version });
         self.push(Up::Listening { listeners });
-        if self.drain != Drain::No {
+        if self.drain.has_begun() {
             self.push(Up::Draining);
         }
     }
@@ -266,6 +259,10 @@ impl Uplink {
             Down::Inbox { shard, packet } => return self.forward_to(shard, FeedDown::Inbox(packet)),
             Down::Delta(delta) => return self.delta(delta),
             Down::Drain => return self.drain(now),
+            Down::Restart => {
+                self.announce_drain();
+                return self.drain.restart(now, &mut self.outputs);
+            }
             Down::Confirm { number } => {
                 let barrier = ReplyTo { link: self.link, id: number };
                 return self.outputs.push_back(Output::Logins(LoginChange::Confirm(barrier)));
@@ -310,9 +307,10 @@ impl Uplink {
                 }
             }
             FeedUp::Drained { shard } => {
-                self.drained = self.drained.with(shard);
+                self.drain.shard_has_drained(shard);
                 self.finish_drain();
             }
+            FeedUp::Shed { shard } => self.drain.shard_has_shed(now, shard, &mut self.outputs),
             _ if !self.is_established() => {}
             FeedUp::Send { link, .. }
             | FeedUp::Close { link, .. }
@@ -341,23 +339,21 @@ impl Uplink {
     }
 
     pub fn renew(&mut self, renewal: Arc<Renewal>) {
-        self.identity.drain_timeout = renewal.config.timeouts.drain;
+        self.drain.configure(DrainSettings::of(&renewal.config));
         self.outputs.push_back(Output::Logins(LoginChange::Limits(renewal.config.logins.clone())));
         self.forward(FeedDown::Renewal(renewal));
     }
 
-    /// Starts the drain; later calls do nothing.
+    /// Starts the drain for a stop; later calls do nothing.
     pub fn drain(&mut self, now: Instant) {
-        if self.drain != Drain::No {
-            return;
-        }
-        tracing::info!("draining: sending GOODBYE to all sessions");
-        self.drain = Drain::Until(now + self.identity.drain_timeout + DRAIN_GRACE);
-        self.forward(FeedDown::Drain);
-        if !matches!(self.phase, Phase::Away { .. }) {
+        self.announce_drain();
+        self.drain.stop(now, &mut self.outputs);
+    }
+
+    fn announce_drain(&mut self) {
+        if !self.drain.has_begun() && !matches!(self.phase, Phase::Away { .. }) {
             self.push(Up::Draining);
         }
-        self.finish_drain();
     }
 
     /// Whether [`Uplink::poll`] will ask to close the connection.
@@ -386,7 +382,7 @@ impl Uplink {
             Phase::Greeting { until } => until,
             Phase::Established { stats_at } => stats_at,
         };
-        if let Drain::Until(until) = self.drain { at.min(until) } else { at }
+        self.drain.deadline().map_or(at, |until| at.min(until))
     }
 
     /// Handles expired timers.
@@ -401,10 +397,7 @@ impl Uplink {
             }
             _ => {}
         }
-        if matches!(self.drain, Drain::Until(until) if until <= now) {
-            self.drain = Drain::Over;
-            self.outputs.push_back(Output::Exit { clean: false });
-        }
+        self.drain.timeout(now, &mut self.outputs);
     }
 
     fn is_established(&self) -> bool {
@@ -455,12 +448,9 @@ impl Uplink {
     }
 
     fn finish_drain(&mut self) {
-        let all = ShardSet::first(self.identity.shards);
         // The outbox may hold retained events that are stored nowhere else.
-        let is_flushed = self.outbox.is_empty() || !self.is_established();
-        if matches!(self.drain, Drain::Until(_)) && is_flushed && all.minus(self.drained).is_empty() {
-            self.drain = Drain::Over;
-            self.outputs.push_back(Output::Exit { clean: true });
+        if self.outbox.is_empty() || !self.is_established() {
+            self.drain.finish(&mut self.outputs);
         }
     }
 
@@ -490,6 +480,7 @@ const _: () = assert!(
 const _: () = assert!(base::ids::SHARDS_MAX <= u8::MAX as usize, "Hello counts shards in one byte");
 
 mod apis;
+mod drain;
 mod policies;
 #[cfg(test)]
 mod tests;

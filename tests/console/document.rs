@@ -20,6 +20,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("cluster-join", "POST /cluster/join"),
     ("cluster-leave", "POST /cluster/leave"),
     ("cluster-members cluster-status", "GET /cluster"),
+    ("cluster-rebalance", "POST /cluster/rebalance"),
     ("consensus-recover", "POST /consensus/recover"),
     ("consensus-remove", "DELETE /consensus/members/{node}"),
     ("consensus-status", "GET /consensus"),

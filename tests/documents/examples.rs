@@ -216,7 +216,7 @@ fn loadgen() {
         // Short runs, on whatever CPUs the machine has. loadgen's own tests cover reports.
         before: "loadgen() { command loadgen \"$@\" --duration 200ms --warmup 100ms; }",
         fill_in: &[(" --pin 1", ""), ("connect ", "connect --sessions 100 ")],
-        left_out: &["cargo ", "loadgen report", "loadgen compare", "signalbox run"],
+        left_out: &["cargo ", "loadgen report", "loadgen compare", "loadgen curve", "signalbox run"],
         ..Page::default()
     });
 }

@@ -220,6 +220,10 @@ table! {
         "Times that another node did not confirm a new subscription or registration within a second.";
     CallsOfSlowCallers "signalbox_slow_caller_calls_ended_total"
         "Calls ended with an error because their caller read its results too slowly.";
+    TlsHandshakes "signalbox_tls_handshakes_total" "TLS handshakes that clients have completed.";
+    TlsResumptions "signalbox_tls_resumptions_total" "TLS handshakes that resumed a session.";
+    TlsRecordLimits "signalbox_tls_record_limits_total"
+        "TLS 1.2 connections closed because their key had encrypted all the records that it may.";
 }
 
 table! {

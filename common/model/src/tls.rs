@@ -154,8 +154,7 @@ pub fn server_parts(
     };
     let builder = builder.with_client_cert_verifier(verifier.clone());
     let mut config = builder.with_cert_resolver(Arc::new(ByName(pairs)));
-    // Connections last long. A resumed one would also not show its certificate again, which may have been
-    // refused since.
+    // rustls resumes without checking the client's certificate again. The data plane adds tickets that do.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok((Arc::new(config), verifier))

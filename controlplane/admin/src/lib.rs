@@ -37,6 +37,7 @@ mod pages;
 mod partitions;
 mod passwords;
 mod realms;
+mod rebalance;
 mod reply;
 mod request;
 mod routes;

@@ -11,7 +11,8 @@ use crate::console::lists::{self, survey};
 use crate::console::trace;
 use crate::reply::{Stopping, joining, own_order, value};
 use crate::{
-    backup, cluster, consensus, coordination, inventory, mqtt, partitions, sessions, tokens, webhooks,
+    backup, cluster, consensus, coordination, inventory, mqtt, partitions, rebalance, sessions, tokens,
+    webhooks,
 };
 use base::uri::wamp;
 use drivers::io::coordination::CoordinationHandle;
@@ -125,6 +126,7 @@ impl Orders {
             P::ConsensusTransfer(it, to) => to.encode(consensus::transfer(raft_group, it.node).await?),
             P::ConsensusRemove(it, to) => to.encode(consensus::remove(raft_group, it.node).await?),
             P::ConsensusRecover(it, to) => to.encode(consensus::recover(raft_group, it).await?),
+            P::ClusterRebalance(it, to) => to.encode(rebalance::step(handle, it).await?),
             P::PartitionList(_, to) => to.encode(partitions::list(inbox).await?),
             P::PartitionMove(it, to) => to.encode(partitions::begin_move(inbox, it).await?),
             P::PartitionPause(_, to) => to.encode(partitions::set_paused(inbox, true).await?),

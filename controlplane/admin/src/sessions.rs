@@ -2,13 +2,15 @@
 
 use crate::reply::{invalid, value};
 use drivers::io::driver::Handle;
-use model::security::order::{Asker, Order, Reply};
+use model::security::order::{ADMIN_REALM, Asker, Order, Reply};
 use model::security::{Network, folded};
 use procedures::table::{SessionFilter, SessionKill, SessionList, TicketRevokeAll};
 use procedures::types::{Cursor, Ended, Raw, Session, Sessions};
 use procedures::{Call, Procedure};
 use security::refusal::Refusal;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use tokio::task::JoinSet;
 
@@ -166,6 +168,24 @@ pub async fn ask_router(
     let asker = Asker { realm: realm.to_owned(), is_operator: true, ..Asker::default() };
     let order = Order { asker, procedure, args: args.to_string(), kwargs: kwargs.to_string() };
     value(handle.call_router(order).await)
+}
+
+/// All pages of a survey that spans the realms, and whether a node has not answered.
+pub async fn all_rows<R: DeserializeOwned>(
+    handle: &Handle,
+    survey: &str,
+) -> Result<(BTreeMap<String, R>, bool), Reply> {
+    let (mut rows, mut is_partial) = (BTreeMap::<String, R>::new(), false);
+    for _ in 0..PAGES_MAX {
+        let after = json!({ "after": rows.keys().next_back().map_or("", String::as_str) });
+        let mut page = ask_router(handle, ADMIN_REALM, survey.to_owned(), json!([]), after).await?;
+        rows.append(&mut serde_json::from_value(page["value"]["rows"].take()).unwrap_or_default());
+        is_partial |= page["partial"] == true;
+        if page["more"] != true {
+            return Ok((rows, is_partial));
+        }
+    }
+    Ok((rows, true))
 }
 
 /// Sessions in one answer.

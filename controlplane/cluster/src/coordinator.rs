@@ -57,6 +57,8 @@ pub struct Coordinator {
     is_started: bool,
     /// The store has discarded its objects, and no exchange has brought them back yet.
     is_refetching: bool,
+    /// The cluster is full and refuses this node.
+    is_refused: bool,
     /// More changed routes are to be processed, after other events had their turn.
     again_at: Option<Instant>,
     /// When the store's next upkeep is due; none: it runs now.
@@ -103,6 +105,7 @@ impl Coordinator {
             claims_end_at: None,
             is_started: false,
             is_refetching: false,
+            is_refused: false,
             again_at: None,
             upkeep_at: Some(now + UPKEEP_PERIOD),
             clocks_differ: false,
@@ -141,6 +144,11 @@ impl Coordinator {
         }
         self.follow_reach(now);
         self.settle(now);
+    }
+
+    /// Takes [`View::is_refused`](crate::swim::View::is_refused).
+    pub fn set_refused(&mut self, is_refused: bool) {
+        self.is_refused = is_refused;
     }
 
     /// A link to `node` has come up.
@@ -348,11 +356,23 @@ impl Coordinator {
                 _ => {}
             }
             self.store(StoreTask::Upkeep { cluster_ms: clocks.cluster_ms });
+            self.admit_late_peers(now);
         }
         self.broadcast.timeout(now);
         self.claims.timeout(now);
         self.exchanges.timeout(now);
         self.settle(now);
+    }
+
+    /// In a full cluster, a new node may be linked before the routes of the member that it replaces are
+    /// dropped. Claims have no room for it until then.
+    fn admit_late_peers(&mut self, now: Instant) {
+        for (node, row) in self.members.alive() {
+            if row.link.is_some() && !self.claims.is_peer(node) {
+                self.claims.peer_up(now, node);
+                self.claims.ask_about(node);
+            }
+        }
     }
 
     pub fn deadline(&self) -> Option<Instant> {
@@ -387,6 +407,11 @@ impl Coordinator {
     /// The node was away for too long, and lacks its objects until an exchange has ended.
     pub fn is_refetching(&self) -> bool {
         self.is_refetching
+    }
+
+    /// The cluster is full and refuses this node, so its clients would miss those of the cluster.
+    pub fn is_refused(&self) -> bool {
+        self.is_refused
     }
 
     pub fn clocks(&self) -> Clocks {

@@ -622,3 +622,19 @@ fn who_comes_up_is_given_all_it_lacks_whatever_the_rate() {
         assert!(world.are_equal(), "seed {seed}: what heals does not wait");
     }
 }
+
+#[test]
+fn a_node_that_was_linked_while_claims_were_full_gets_its_place() {
+    let now = Instant::now();
+    let mut machine = Coordinator::new(now, settings(0, 1));
+    // All ids but that of this node.
+    let mut members: Vec<_> = (2..=u8::MAX).chain([0]).map(|n| member(n, 1, State::Alive, now)).collect();
+    machine.members(now, &members);
+    members[0].identity.node = uuid::Uuid::from_u128(7);
+    let new = members[0].identity.id();
+    machine.peer_up(now, new);
+    machine.members(now, &members);
+    assert!(!machine.claims().is_peer(new));
+    machine.timeout(now + coordinator::UPKEEP_PERIOD);
+    assert!(machine.claims().is_peer(new));
+}

@@ -344,6 +344,9 @@ impl ControlPlane {
         if self.has_left {
             return Err(NotReady::Left);
         }
+        if self.cluster.is_refused() {
+            return Err(NotReady::Refused);
+        }
         if let Some(waiting) = self.cluster.waiting() {
             return Err(waiting.into());
         }

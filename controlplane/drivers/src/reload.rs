@@ -126,7 +126,8 @@ impl Reload {
         admin_tls: AdminTls,
         facts: Arc<Facts>,
     ) -> (Self, watch::Receiver<Duration>) {
-        let (drain_max, receiver) = watch::channel(config.timeouts.drain + DRAIN_MARGIN);
+        let (drain_max, receiver) =
+            watch::channel(config.drain.lead_max() + config.timeouts.drain + DRAIN_MARGIN);
 
         let reload = Self {
             process,
@@ -151,6 +152,11 @@ impl Reload {
 
     pub fn needs_bridge(&self) -> watch::Receiver<bool> {
         self.needs_bridge.subscribe()
+    }
+
+    /// How long a node that stops may go on serving clients.
+    pub async fn drain_lead_max(&self) -> Duration {
+        self.state.lock().await.config.drain.lead_max()
     }
 
     pub fn http_head_max(&self) -> usize {
@@ -299,7 +305,7 @@ impl Reload {
             log_warnings(&warnings);
         }
         self.http_head_max.send_replace(config.limits.http_head_max);
-        self.drain_max.send_replace(config.timeouts.drain + DRAIN_MARGIN);
+        self.drain_max.send_replace(config.drain.lead_max() + config.timeouts.drain + DRAIN_MARGIN);
 
         let all = changes(&state.settings, &config.settings());
         let (changed, rest): (Vec<_>, Vec<_>) =

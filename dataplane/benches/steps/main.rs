@@ -3,13 +3,18 @@
 //!
 //! `cargo bench -p dataplane --bench steps --profile release` runs each case under callgrind and fails if
 //! one exceeds its limit or allocates. `cargo test` checks the allocations only. `-- --run CASE STEPS` runs
-//! one case, for a profiler.
+//! one case, for a profiler. `-- --shards [CASE]` compares 2, 8 and 32 shards instead; for `--run`, such a
+//! case has a name like `connect@32`.
 
+mod cluster;
+mod crossing;
 mod mqtt;
+mod scaling;
 
 use base::ids::{BootEpoch, RealmId};
 use codec::wamp::message::code;
 use codec::wamp::{OwnedValue, Payload, decode, encode};
+use crossing::{ONE_SHARD, Reach, TWO_NODES, TWO_SHARDS};
 use model::security::{Grant, Permission, PermissionSet, Policy, RealmSecurity, Resource, Roles};
 use mqtt::{Load, QOS_0, QOS_1, WILD};
 use rig::bench::{self, ID_PLACEHOLDER, Numbered, SERIALIZER, config, connect, frame, is_measured, receive};
@@ -28,10 +33,10 @@ type Step = Box<dyn FnMut()>;
 /// for that many messages. The limits are at most a tenth above the measured counts.
 type Case = (&'static str, usize, u64, fn(usize) -> Step);
 
-const CASES: [Case; 23] = [
+const CASES: [Case; 32] = [
     ("parse", 1, 398, |_| parse()),
     ("encode", 1, 198, |_| encode()),
-    ("route", 100, 1_010, route),
+    ("route", 100, 525, route),
     ("publish", 1, 2_880, |count| publish(Node::new(1), count, 16)),
     ("publish-granted", 1, 3_040, |count| publish(Node::new(1).secured(), count, 16)),
     ("publish-burst", 256, 380, |count| publish(Node::new(1), count, 16)),
@@ -42,26 +47,44 @@ const CASES: [Case; 23] = [
     ("fan-out-burst", 64, 1_440, |count| publish(Node::new(100), count, 16)),
     ("call", 1, 5_300, call),
     ("call-burst", 256, 945, call),
-    ("mqtt", 1, 3_830, |count| QOS_0.step(count)),
+    ("mqtt", 1, 3_700, |count| QOS_0.step(count)),
     ("mqtt-burst", 256, 180, |count| QOS_0.step(count)),
-    ("mqtt-burst-1KiB", 64, 560, |count| Load { bytes: 1 << 10, ..QOS_0 }.step(count)),
+    ("mqtt-burst-1KiB", 64, 550, |count| Load { bytes: 1 << 10, ..QOS_0 }.step(count)),
     ("mqtt-wildcard", 256, 180, |count| WILD.step(count)),
-    ("mqtt-topics", 100, 2_670, |count| Load { topics: count, ..WILD }.step(count)),
+    ("mqtt-topics", 100, 765, |count| Load { topics: count, ..WILD }.step(count)),
     ("mqtt-fan-out", 64, 1_620, |count| Load { subscribers: 100, ..QOS_0 }.step(count)),
     ("mqtt-qos1", 1, 5_880, |count| QOS_1.step(count)),
     ("mqtt-qos1-burst", 256, 258, |count| QOS_1.step(count)),
     ("mqtt-qos1-window", 256, 1_410, |count| Load { window: 16, ..QOS_1 }.step(count)),
     ("mqtt-qos1-fan-out", 64, 4_940, |count| Load { subscribers: 100, ..QOS_1 }.step(count)),
+    ("topics", 100, 955, |count| crossing::events(ONE_SHARD, Reach::NextShard, count)),
+    ("shards", 1, 5_900, |count| crossing::events(TWO_SHARDS, Reach::NextShard, count)),
+    ("shards-topics", 100, 1_700, |count| crossing::events(TWO_SHARDS, Reach::NextShard, count)),
+    ("shards-mqtt-topics", 100, 2_060, |count| crossing::messages(TWO_SHARDS, count)),
+    ("shards-calls", 64, 3_950, |count| crossing::calls(TWO_SHARDS, count)),
+    ("nodes", 1, 7_200, |count| crossing::events(TWO_NODES, Reach::NextShard, count)),
+    ("nodes-topics", 100, 2_500, |count| crossing::events(TWO_NODES, Reach::NextShard, count)),
+    ("nodes-mqtt-topics", 100, 2_890, |count| crossing::messages(TWO_NODES, count)),
+    ("nodes-calls", 64, 5_200, |count| crossing::calls(TWO_NODES, count)),
 ];
 
 fn main() -> ExitCode {
-    if let [_, run, name, steps, ..] = &std::env::args().collect::<Vec<_>>()[..]
+    let arguments: Vec<_> = std::env::args().collect();
+    if let [_, run, name, steps, ..] = &arguments[..]
         && run == "--run"
     {
-        let (_, messages, _, make) = CASES.iter().find(|case| case.0 == name).expect("a case");
-        let (mut step, steps, start) = (make(*messages), steps.parse().expect("a number"), Instant::now());
+        let case = CASES.iter().find(|case| case.0 == name);
+        let case = case.map(|(_, messages, _, make)| (*messages, make(*messages)));
+        let (messages, mut step) = case.or_else(|| scaling::step(name)).expect("a case");
+        let (steps, start): (usize, _) = (steps.parse().expect("a number"), Instant::now());
         (0..steps).for_each(|_| step());
         println!("{name}: {:.1} ns a message", start.elapsed().as_nanos() as f64 / (steps * messages) as f64);
+        return ExitCode::SUCCESS;
+    }
+    if let Some(at) = arguments.iter().position(|argument| argument == "--shards") {
+        scaling::print(
+            arguments.get(at + 1).filter(|only| !only.starts_with("--")).map_or("", String::as_str),
+        );
         return ExitCode::SUCCESS;
     }
     let mut has_failed = false;
@@ -74,15 +97,18 @@ fn main() -> ExitCode {
         print!("{name:<20} {allocations} allocations");
         has_failed |= allocations > 0;
         if is_measured() {
-            // The difference of two runs leaves the start out.
-            let each =
-                (instructions(name, 3 * STEPS) - instructions(name, STEPS)) / (2 * STEPS * messages) as u64;
+            let each = instructions_each(name, messages);
             print!(", {each:>6} instructions a message, at most {limit}");
             has_failed |= cfg!(target_arch = "x86_64") && each > limit;
         }
         println!();
     }
     if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+}
+
+/// Instructions for one message. The difference of two runs leaves the start out.
+fn instructions_each(case: &str, messages: usize) -> u64 {
+    (instructions(case, 3 * STEPS) - instructions(case, STEPS)) / (2 * STEPS * messages) as u64
 }
 
 fn instructions(case: &str, steps: usize) -> u64 {

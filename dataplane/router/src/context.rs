@@ -7,10 +7,10 @@ use crate::relay::Relay;
 use crate::rights::RealmRights;
 use crate::routes::spread::Waiting;
 use crate::routes::{Routes, creation_topics};
-use crate::values::delivery::{Message, Receiver, Run};
+use crate::values::delivery::{Message, Receiver, Run, Short};
 use crate::values::details::Details;
 use crate::values::options::BadOption;
-use crate::values::{Answering, Event, RealmIndex};
+use crate::values::{Answering, Event, Events, RealmIndex};
 use base::ids::{Match, RouteKind};
 use codec::wamp::{Payload, Plain, Serializer};
 use identity::Slot;
@@ -65,17 +65,13 @@ pub trait Clients {
     /// Sends the answer to a call.
     fn answer(&mut self, env: &mut ShardEnv, slot: Slot, request: u64, answering: &Answering<'_>) -> Sent;
 
-    /// As [`Clients::event`], for a burst to one subscription in one serializer.
-    fn events(
-        &mut self,
-        env: &mut ShardEnv,
-        of: (u64, Serializer),
-        burst: &[Plain<'_>],
-        slots: &[Slot],
-        except: Slot,
-    ) {
-        burst.iter().for_each(|plain| self.event(env, &Event::plain(of, plain), slots, except));
+    /// As [`Clients::event`], for a series.
+    fn events(&mut self, env: &mut ShardEnv, events: &Events<'_>, slots: &[Slot], except: Slot) {
+        events.each().for_each(|event| self.event(env, &event, slots, except));
     }
+
+    /// As [`Clients::messages`], for a series.
+    fn series(&mut self, _env: &mut ShardEnv, _series: &[Short<'_>], _receivers: &[Receiver]) {}
 
     /// Whether [`Clients::send_burst`] can send all of these to a session.
     fn takes_burst(&mut self, _env: &ShardEnv, _slot: Slot, _from: Serializer, _burst: &[Plain<'_>]) -> bool {

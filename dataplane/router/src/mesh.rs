@@ -13,7 +13,7 @@ pub use broker::{Address, ReplayId, RetainTerms, RetainedItem};
 use codec::http::Kind;
 use codec::wamp::{Payload, Serializer, utf8};
 use identity::Slot;
-pub use kinds::{CancelMode, ToHolder, ToTunnel, TransportAnswer, TransportRequest};
+pub use kinds::{CancelMode, Lookup, ToHolder, ToTunnel, TransportAnswer, TransportRequest};
 use model::share::Invoke;
 
 /// A session somewhere in the node. It is stale if the connection in that slot now carries another session,
@@ -171,6 +171,11 @@ pub struct Span {
 
 impl Span {
     pub const EMPTY: Self = Self { start: 0, len: 0 };
+
+    #[inline]
+    pub const fn is_empty(self) -> bool {
+        self.len == 0
+    }
 }
 
 /// The ranges of a payload, and its serializer.
@@ -278,6 +283,8 @@ pub enum Item {
     Tell { token: u64, part: Span },
     /// Client ids that MQTT connections hold, or the answer to them.
     ClientIds { token: u64, is_answer: bool, id_claims: Span },
+    /// Looks up the client id of one such claim, for the round with this token.
+    ClientId { token: u64, lookup: Lookup, id_claim: Span },
     /// From a connection to the session it carries or asks for. `tunnel` is the sender's number of the
     /// connection.
     ToHolder { tunnel: u64, op: ToHolder, bytes: Span },
@@ -343,8 +350,14 @@ impl Batch {
     pub fn clear(&mut self) {
         self.items.clear();
         self.arena.clear();
-        self.arena.shrink_to(KEEP_BYTES_MAX);
-        self.items.shrink_to(KEEP_BYTES_MAX / size_of::<Item>());
+        self.shrink_to(KEEP_BYTES_MAX);
+    }
+
+    /// Frees the capacity of the arena and of the items beyond so many bytes each.
+    #[inline]
+    pub(crate) fn shrink_to(&mut self, bytes: usize) {
+        self.arena.shrink_to(bytes);
+        self.items.shrink_to(bytes / size_of::<Item>());
     }
 
     #[inline]

@@ -82,6 +82,8 @@ pub enum FeedUp {
     Taken { shard: ShardId, version: SnapshotVersion },
     /// The answer to `FeedDown::Confirm`.
     Confirmed { shard: ShardId, barrier: ReplyTo },
+    /// The shard has ended all sessions that it can end at a pace.
+    Shed { shard: ShardId },
     /// The shard has drained: it has no connections left.
     Drained { shard: ShardId },
 }

@@ -8,6 +8,7 @@ use crate::conn::http_side::Http;
 use crate::conn::{Phase, echo, encryption, handshake, long_batches, vitals};
 use crate::output::{Flow, Output};
 use crate::pushback::memory::Memory;
+use crate::service::joining::SHUTTING_DOWN;
 use crate::session::errors::Cause;
 use crate::{Shard, mqtt, wamp};
 use arrayvec::ArrayVec;
@@ -468,12 +469,25 @@ impl Shard {
     /// Tells further connections that the node shuts down, within the turn's budget.
     pub(super) fn continue_drain(&mut self) {
         while let Some((slot, left)) = self.drain.take_next(&mut self.sessions.router.cx) {
-            self.drain_connection(slot, left);
+            self.drain_connection(slot, left, true);
         }
     }
 
-    /// `left`: the time for the client to answer.
-    fn drain_connection(&mut self, slot: Slot, left: Duration) {
+    pub(super) fn has_sessions_to_shed(&self) -> bool {
+        let now = self.sessions.router.cx.env.now;
+        self.sessions.meta.shed.is_some() || self.shedding.deadline().is_some_and(|due| due <= now)
+    }
+
+    pub(super) fn shed_sessions(&mut self) {
+        let (now, left) = (self.cx().env.now, self.cx().clients.config.timeouts.drain);
+        self.sessions.meta.shed.take().into_iter().for_each(|order| self.shedding.begin(now, order));
+        while let Some(slot) = self.shedding.take_next(&mut self.sessions.router) {
+            self.drain_connection(slot, left, self.shedding.is_stop());
+        }
+    }
+
+    /// `left`: the time for the client to answer. `is_stop`: the node stops, and is not only too full.
+    fn drain_connection(&mut self, slot: Slot, left: Duration, is_stop: bool) {
         let Self { sessions, resumption, .. } = self;
         let conn = sessions.conn(slot);
         let phase = conn.phase;
@@ -482,14 +496,14 @@ impl Shard {
             _ if conn.is_hosted() => {}
             Phase::Http if conn.http == Some(Http::Gateway) => self.gateway.drain(sessions, slot, left),
             Phase::Login | Phase::Open if conn.mqtt.is_some() => {
-                mqtt::ending::redirect(sessions, slot);
+                mqtt::ending::redirect(sessions, slot, is_stop);
                 sessions.set_deadline(slot, left);
             }
             Phase::Open => {
                 // Common clients never reconnect after GOODBYE, but do so when the connection just closes.
-                let strict = sessions.session(slot).strict;
+                let strict = is_stop && sessions.session(slot).strict;
                 if strict {
-                    sessions.leave(slot, Cause::ShuttingDown, "the node is shutting down");
+                    sessions.leave(slot, Cause::ShuttingDown, SHUTTING_DOWN);
                 }
                 if !strict || sessions.conn(slot).transport_kind().is_some() {
                     sessions.hang_up(slot, GOING_AWAY);

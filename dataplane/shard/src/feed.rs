@@ -11,6 +11,7 @@ use model::snapshot::Delta;
 use model::uplink::{Answer, Peer, ReplyTo, RetainedTopic, RouteChange, UplinkId};
 pub use router::uplink::{FeedUp, SharedSnapshot};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// From the uplink thread to a shard.
 #[derive(Clone, Debug)]
@@ -56,6 +57,10 @@ pub enum FeedDown {
     Renewal(Arc<Renewal>),
     /// Report metrics.
     Stats,
+    /// The node is about to stop, but serves as usual.
+    Stopping,
+    /// Accept no more clients, and end a session in each `interval`. Answer with [`FeedUp::Shed`].
+    Shed { interval: Duration },
     /// Send GOODBYE to all sessions. The shard has drained when its last connection is closed.
     Drain,
 }

@@ -28,6 +28,7 @@ pub(crate) mod resume;
 pub mod secrets;
 pub(crate) mod service;
 pub(crate) mod session;
+mod shedding;
 pub(crate) mod tls;
 pub(crate) mod upkeep;
 pub mod usage;
@@ -49,6 +50,7 @@ use crate::resume::{Resuming, Resumption};
 use crate::service::procedures::coordination;
 use crate::service::users::certificates;
 use crate::service::{Sessions, authorizer, endings, questions, users};
+use crate::shedding::Shedding;
 pub use crate::tls::offload::SendKey;
 use crate::upkeep::Upkeep;
 use auth::values::Request;
@@ -75,6 +77,7 @@ pub struct Shard {
     transports: Transports,
     gateway: Gateway,
     upkeep: Upkeep,
+    shedding: Shedding,
     drain: Drain,
     jobs: JobRotation,
     /// The control plane knows that the shard is drained.
@@ -90,6 +93,7 @@ impl Shard {
             transports: Transports::default(),
             gateway: Gateway::default(),
             upkeep: Upkeep::default(),
+            shedding: Shedding::default(),
             drain: Drain::default(),
             jobs: JobRotation::default(),
             drain_reported: false,
@@ -333,9 +337,7 @@ impl Machine for Shard {
         cx.env.set_now(now);
         cx.env.metrics.count(Counter::MeshBatches);
         cx.env.neighbours.fed = ShardSet::EMPTY;
-        for item in batch.items() {
-            self.mesh_item(from, &batch, item);
-        }
+        self.mesh_batch(from, &batch);
         self.cx().env.neighbours.keep(batch);
         self.end_input();
     }
@@ -350,6 +352,15 @@ impl Machine for Shard {
         let batch = self.cx().env.neighbours.take(to);
         self.resume();
         batch
+    }
+
+    fn surplus_batch(&mut self) -> Option<Box<Batch>> {
+        self.cx().env.neighbours.take_surplus()
+    }
+
+    fn refill_batches(&mut self, returned: impl FnOnce() -> Option<Box<Batch>>) {
+        let neighbours = &mut self.cx().env.neighbours;
+        (!neighbours.has_spare()).then(returned).flatten().into_iter().for_each(|it| neighbours.keep(it));
     }
 
     fn batch_bytes(batch: &Box<Batch>) -> usize {
@@ -410,6 +421,8 @@ impl Machine for Shard {
             FeedDown::LinkLost => self.set_link(None),
             FeedDown::Renewal(renewal) => certificates::renew(&mut self.sessions, &renewal),
             FeedDown::Stats => self.report(),
+            FeedDown::Stopping => router.cx.env.is_stopping = true,
+            FeedDown::Shed { interval } => self.shedding.begin_stop(now, interval),
             FeedDown::Drain => {
                 self.drain.begin(&mut router.cx.env, router.cx.clients.config.timeouts.drain);
                 self.continue_drain();
@@ -482,6 +495,7 @@ impl Machine for Shard {
             cx.env.control.deadline(),
             cx.coordination.deadline(),
             self.sessions.deadline(),
+            self.shedding.deadline(),
         ];
         deadlines.into_iter().flatten().min()
     }
@@ -515,7 +529,7 @@ impl Machine for Shard {
 }
 
 /// The kinds of work that can wait for a later turn.
-const JOBS: [Job<Shard>; 26] = [
+const JOBS: [Job<Shard>; 27] = [
     Job { waits: Shard::has_due, go_on: Shard::check_due_connections },
     Job {
         waits: |it| it.sessions.router.has_late_calls(),
@@ -589,6 +603,7 @@ const JOBS: [Job<Shard>; 26] = [
         waits: |it| authorizer::has_ready_queues(&it.sessions),
         go_on: |it| authorizer::release_ready(&mut it.sessions),
     },
+    Job { waits: Shard::has_sessions_to_shed, go_on: Shard::shed_sessions },
     Job { waits: |it| it.drain.is_under_way(), go_on: Shard::continue_drain },
     Job { waits: |it| it.resumption.has_lost_tunnels(), go_on: |it| it.resumption().give_up_tunnels() },
     Job { waits: |it| it.resumption.has_expired_sessions(), go_on: |it| it.resumption().end_expired() },

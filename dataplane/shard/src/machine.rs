@@ -25,6 +25,12 @@ pub trait Machine {
     fn mesh_in(&mut self, now: Instant, from: ShardId, batch: Self::Batch);
     fn mesh_ready(&self) -> ShardSet;
     fn take_batch(&mut self, to: ShardId) -> Self::Batch;
+    /// After `mesh_in`: the emptied batch, if the machine has enough of them. It goes back to its sender.
+    fn surplus_batch(&mut self) -> Option<Self::Batch> {
+        None
+    }
+    /// Before `take_batch`: takes such a batch from `returned`, if the machine has no empty one.
+    fn refill_batches(&mut self, _returned: impl FnOnce() -> Option<Self::Batch>) {}
     fn batch_bytes(_batch: &Self::Batch) -> usize {
         0
     }

@@ -20,8 +20,8 @@ use router::context::{Clients, Invocation, Sent, Tell, Violation};
 use router::env::ShardEnv;
 use router::mesh::Owner;
 use router::rights::RealmRights;
-use router::values::delivery::{Message, Receiver, Run};
-use router::values::{Answering, Event};
+use router::values::delivery::{Message, Receiver, Run, Short};
+use router::values::{Answering, Event, Events};
 
 /// The state of the front ends that the service calls back.
 #[derive(Debug, Default)]
@@ -113,15 +113,12 @@ impl Clients for Conns {
         self.deliver(env, event, slots, except);
     }
 
-    fn events(
-        &mut self,
-        env: &mut ShardEnv,
-        of: (u64, Serializer),
-        burst: &[Plain<'_>],
-        slots: &[Slot],
-        except: Slot,
-    ) {
-        self.deliver_burst(env, of, burst, slots, except);
+    fn events(&mut self, env: &mut ShardEnv, events: &Events<'_>, slots: &[Slot], except: Slot) {
+        self.deliver_burst(env, events, slots, except);
+    }
+
+    fn series(&mut self, env: &mut ShardEnv, series: &[Short<'_>], receivers: &[Receiver]) {
+        outbox::deliver_series(self, env, series, receivers);
     }
 
     fn messages(&mut self, env: &mut ShardEnv, run: &Run<'_>, receivers: &[Receiver], retained: bool) {

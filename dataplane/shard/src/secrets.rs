@@ -3,6 +3,7 @@
 //!
 //! Used at start, on reload and by `signalbox config check`.
 
+use crate::tls::tickets::{self, TicketSecrets};
 use base::text;
 use model::config::{Config, Discovery, Listener, Transport};
 use model::keys::{ClusterKeys, KeyError};
@@ -101,6 +102,20 @@ impl ListenerTls {
             Ok(Some((server, ClientCheck { verifier, digest })))
         };
         config.listeners.iter().map(server).collect::<Result<_, _>>().map(Self)
+    }
+
+    /// Lets clients resume their sessions. Tickets are derived from the keys of the cluster, or from
+    /// `node_secret` on a node outside one. `config` is the one that was [read](Self::read).
+    #[must_use]
+    pub fn with_tickets(mut self, config: &Config, cluster: Option<&Secrets>, node_secret: [u8; 32]) -> Self {
+        let secret = cluster.map_or(node_secret, |it| it.keys.first().derive("signalbox tls tickets"));
+        let from = TicketSecrets { secret, env: &config.cluster.env };
+        for (tls, listener) in self.0.iter_mut().zip(&config.listeners) {
+            if let Some((server, clients)) = tls {
+                tickets::enable(Arc::make_mut(server), &clients.verifier, listener.tls_resumption, &from);
+            }
+        }
+        self
     }
 
     pub fn of(&self, listener: usize) -> Option<&Arc<ServerConfig>> {

@@ -32,7 +32,7 @@ pub(super) fn encrypt_sends(fd: RawFd, key: &SendKey) -> io::Result<()> {
         _ => return Err(io::ErrorKind::Unsupported.into()),
     };
     let (salt, iv) = key.iv.as_ref().split_at(salt_bytes);
-    let (version, sequence) = (libc::TLS_1_3_VERSION.to_ne_bytes(), 0_u64.to_be_bytes());
+    let (version, sequence) = (libc::TLS_1_3_VERSION.to_ne_bytes(), key.sequence.to_be_bytes());
     // The fields of every `tls12_crypto_info_*` of linux/tls.h, which have no padding.
     let info = [&version[..], &cipher.to_ne_bytes(), iv, key.key.as_ref(), salt, &sequence].concat();
     attach(fd)?;

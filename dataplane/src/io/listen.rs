@@ -2,8 +2,10 @@
 //! (`SO_REUSEPORT`). For each configured path there is one socket, which all shards use.
 //!
 //! All are bound before the shards start, so a port chosen by the kernel is the same for all. A shard listens
-//! only once it has routes. Accepted sockets inherit `TCP_NODELAY` and `SO_SNDBUF`.
+//! only once it has routes, unless it has taken over a socket of the data plane before it.
+//! Accepted sockets inherit `TCP_NODELAY` and `SO_SNDBUF`.
 
+use crate::io::Inherited;
 use model::config::{Listener, Transport, UnixSocket};
 use rustix::fs::{FileType, Mode};
 use rustix::io::Errno;
@@ -37,6 +39,8 @@ pub struct Bound {
     pub backlog: u32,
     /// All shards accept from the same queue. They take turns because each queues again after a connection.
     pub is_shared: bool,
+    /// False for the sockets of the bridge and the relay, which serve the node itself.
+    pub is_for_clients: bool,
 }
 
 /// The address or path of a listener.
@@ -76,6 +80,20 @@ pub struct AllBound {
 }
 
 impl AllBound {
+    /// The sockets that the next data plane can take over: those for clients, if their ports are fixed.
+    pub fn worth_keeping(&self, listeners: &[Listener]) -> Vec<OwnedFd> {
+        let mut kept = Vec::new();
+        for (shard, sockets) in self.sockets.iter().enumerate() {
+            for (socket, listener) in
+                sockets.iter().zip(listeners).filter(|(socket, _)| socket.is_for_clients)
+            {
+                let is_wanted = if socket.is_shared { shard == 0 } else { listener.address.port() != 0 };
+                kept.extend(is_wanted.then(|| socket.fd.try_clone()).into_iter().flatten());
+            }
+        }
+        kept
+    }
+
     /// Lets the kernel detect clients that vanished on connections without WAMP-level pings.
     ///
     /// Some RawSocket clients close the session when they receive a ping, so the kernel probes them after
@@ -92,15 +110,16 @@ impl AllBound {
         let silence_ms = (interval + timeout).as_millis().min(i32::MAX as u128) as u32;
         let sockets = self.sockets.iter().flat_map(|shard| shard.iter().zip(listeners));
         for (Bound { fd, .. }, listener) in sockets.filter(|(_, listener)| listener.socket.is_none()) {
-            if listener.http {
-                sockopt::set_tcp_user_timeout(fd, silence_ms)?;
-            }
-            if matches!(listener.transport, Transport::RawSocket | Transport::Auto | Transport::Mqtt) {
+            // An inherited socket may have served another transport.
+            sockopt::set_tcp_user_timeout(fd, if listener.http { silence_ms } else { 0 })?;
+            let probes =
+                matches!(listener.transport, Transport::RawSocket | Transport::Auto | Transport::Mqtt);
+            if probes {
                 sockopt::set_tcp_keepidle(fd, keep_alive_time(interval))?;
                 sockopt::set_tcp_keepintvl(fd, keep_alive_time(timeout / KEEP_ALIVE_PROBES))?;
                 sockopt::set_tcp_keepcnt(fd, KEEP_ALIVE_PROBES)?;
-                sockopt::set_socket_keepalive(fd, true)?;
             }
+            sockopt::set_socket_keepalive(fd, probes)?;
         }
         Ok(())
     }
@@ -111,8 +130,8 @@ fn keep_alive_time(time: Duration) -> Duration {
     Duration::from_secs(time.as_secs_f64().ceil().clamp(1.0, 32_767.0) as u64)
 }
 
-/// Binds each listener once per shard. `serves_both` returns whether an IPv6 address also accepts IPv4
-/// clients.
+/// Binds each listener once per shard, unless it has inherited its sockets. `serves_both` returns whether an
+/// IPv6 address also accepts IPv4 clients.
 ///
 /// # Errors
 /// The first address or path that cannot be bound. No socket stays bound.
@@ -121,25 +140,26 @@ pub fn bind_all(
     shards: usize,
     send_buffer: u32,
     serves_both: impl Fn(SocketAddr) -> bool,
+    inherited: Vec<Vec<OwnedFd>>,
 ) -> Result<AllBound, (Place, io::Error)> {
     let mut sockets: Vec<Vec<Bound>> = (0..shards).map(|_| Vec::new()).collect();
-    let mut places = Vec::new();
+    let (mut places, mut inherited) = (Vec::new(), inherited.into_iter());
     for listener in listeners {
-        let backlog = listener.backlog;
+        let (mut own, is_shared) = (inherited.next().unwrap_or_default(), listener.socket.is_some());
+        let bound = |fd| Bound { fd, backlog: listener.backlog, is_shared, is_for_clients: true };
         if let Some(socket) = &listener.socket {
             let place = Place::Unix(socket.path.clone());
             let failed = |error| (place.clone(), error);
-            let first = bind_unix(socket, send_buffer).map_err(failed)?;
+            let first = bind_unix(socket, send_buffer, own.pop()).map_err(failed)?;
             for shard in &mut sockets {
-                let fd = first.try_clone().map_err(failed)?;
-                shard.push(Bound { fd, backlog, is_shared: true });
+                shard.push(bound(first.try_clone().map_err(failed)?));
             }
             places.push(place);
             continue;
         }
         let failed = |error| (Place::Ip(listener.address), error);
         let options = Options { send_buffer, serves_both: serves_both(listener.address), shares_port: true };
-        if listener.address.port() != 0 {
+        if listener.address.port() != 0 && own.is_empty() {
             // `SO_REUSEPORT` would let two processes of one user share the port unnoticed, so this tries to
             // bind a socket without it.
             let alone = Options { shares_port: false, ..options };
@@ -147,25 +167,48 @@ pub fn bind_all(
         }
         let mut address = listener.address;
         for shard in &mut sockets {
-            let fd = bind(address, options).map_err(failed)?;
+            let fd = own.pop().map_or_else(|| bind(address, options), Ok).map_err(failed)?;
             // The first socket determines the port if it was 0.
             address = local_address(&fd).map_err(failed)?;
-            shard.push(Bound { fd, backlog, is_shared: false });
+            shard.push(bound(fd));
         }
         places.push(Place::Ip(address));
     }
     Ok(AllBound { sockets, places })
 }
 
+/// The inherited sockets that suit each listener, for [`bind_all`]. The others are closed.
+pub fn inherit(
+    listeners: &[Listener],
+    send_buffer: u32,
+    serves_both: impl Fn(SocketAddr) -> bool,
+    mut inherited: Inherited,
+) -> Vec<Vec<OwnedFd>> {
+    let take = |listener: &Listener| match &listener.socket {
+        Some(socket) => {
+            Some(vec![inherited.take_unix(&socket.path, &sized(unix_socket(), send_buffer).ok()?)?])
+        }
+        None => {
+            let options =
+                Options { send_buffer, serves_both: serves_both(listener.address), shares_port: true };
+            Some(inherited.take_ip(listener.address, &unbound(listener.address, options).ok()?))
+        }
+    };
+    listeners.iter().map(take).map(Option::unwrap_or_default).collect()
+}
+
 /// Binds a socket to a path, with its permissions set before any client can connect. Replaces the file of a
 /// socket that is not in use, but no other file.
-fn bind_unix(socket: &UnixSocket, send_buffer: u32) -> io::Result<OwnedFd> {
-    when_free(|| remove_stale(&socket.path))?;
-    let fd = unix_socket()?;
-    if send_buffer > 0 {
-        sockopt::set_socket_send_buffer_size(&fd, send_buffer as usize)?;
-    }
-    rustix::net::bind(&fd, &SocketAddrUnix::new(&socket.path)?)?;
+fn bind_unix(socket: &UnixSocket, send_buffer: u32, inherited: Option<OwnedFd>) -> io::Result<OwnedFd> {
+    let fd = match inherited {
+        Some(fd) => fd,
+        None => {
+            when_free(|| remove_stale(&socket.path))?;
+            let fd = sized(unix_socket(), send_buffer)?;
+            rustix::net::bind(&fd, &SocketAddrUnix::new(&socket.path)?)?;
+            fd
+        }
+    };
     rustix::fs::chmod(&socket.path, Mode::from_raw_mode(socket.mode))?;
     Ok(fd)
 }
@@ -215,19 +258,32 @@ fn when_free<T>(attempt: impl Fn() -> io::Result<T>) -> io::Result<T> {
 }
 
 fn bind(address: SocketAddr, options: Options) -> io::Result<OwnedFd> {
+    let fd = unbound(address, options)?;
+    rustix::net::bind(&fd, &address)?;
+    Ok(fd)
+}
+
+fn unbound(address: SocketAddr, options: Options) -> io::Result<OwnedFd> {
     let Options { send_buffer, serves_both, shares_port } = options;
-    let fd = tcp_socket(address)?;
+    let fd = sized(tcp_socket(address), send_buffer)?;
     sockopt::set_socket_reuseaddr(&fd, true)?;
     if shares_port {
         sockopt::set_socket_reuseport(&fd, true)?;
     }
     if address.is_ipv6() {
-        sockopt::set_ipv6_v6only(&fd, !serves_both)?;
+        // The kernel sets it when it binds any other address.
+        let is_dual = address.ip().is_unspecified() || address.ip().to_canonical().is_ipv4();
+        sockopt::set_ipv6_v6only(&fd, !(serves_both && is_dual))?;
     }
+    Ok(fd)
+}
+
+/// 0 leaves the size to the kernel.
+fn sized(socket: io::Result<OwnedFd>, send_buffer: u32) -> io::Result<OwnedFd> {
+    let fd = socket?;
     if send_buffer > 0 {
         sockopt::set_socket_send_buffer_size(&fd, send_buffer as usize)?;
     }
-    rustix::net::bind(&fd, &address)?;
     Ok(fd)
 }
 
@@ -268,7 +324,7 @@ mod tests {
     #[test]
     fn all_shards_share_a_port_chosen_by_the_kernel() {
         let AllBound { sockets, places } =
-            bind_all(&[listener("127.0.0.1:0")], 3, 0, neither).expect("bound");
+            bind_all(&[listener("127.0.0.1:0")], 3, 0, neither, vec![]).expect("bound");
         assert_ne!(places[0].ip().port(), 0);
         for shard in &sockets {
             assert_eq!(local_address(&shard[0].fd).expect("address"), places[0].ip());
@@ -282,12 +338,12 @@ mod tests {
     fn the_unspecified_ipv6_address_accepts_ipv4_unless_it_has_a_listener() {
         for serves_both in [true, false] {
             let AllBound { sockets, places } =
-                bind_all(&[listener("[::]:0")], 2, 0, |_| serves_both).expect("bound");
+                bind_all(&[listener("[::]:0")], 2, 0, |_| serves_both, vec![]).expect("bound");
             rustix::net::listen(&sockets[1][0].fd, 4).expect("listens");
             let port = places[0].ip().port();
             TcpStream::connect(("::1", port)).expect("connected");
             assert_eq!(TcpStream::connect(("127.0.0.1", port)).is_ok(), serves_both);
-            let other = bind_all(&[listener(&format!("0.0.0.0:{port}"))], 1, 0, |_| false);
+            let other = bind_all(&[listener(&format!("0.0.0.0:{port}"))], 1, 0, |_| false, vec![]);
             assert_eq!(other.is_err(), serves_both);
         }
     }
@@ -296,14 +352,15 @@ mod tests {
     fn an_address_in_use_is_named_in_the_error() {
         let other = TcpListener::bind("127.0.0.1:0").expect("bound");
         let taken = other.local_addr().expect("address");
-        let (address, error) = bind_all(&[listener(&taken.to_string())], 1, 0, neither).expect_err("taken");
+        let (address, error) =
+            bind_all(&[listener(&taken.to_string())], 1, 0, neither, vec![]).expect_err("taken");
         assert_eq!((address.ip(), error.kind()), (taken, io::ErrorKind::AddrInUse));
     }
 
     #[test]
     fn accepted_sockets_inherit_nodelay() {
         let AllBound { sockets, places } =
-            bind_all(&[listener("127.0.0.1:0")], 1, 65_536, neither).expect("bound");
+            bind_all(&[listener("127.0.0.1:0")], 1, 65_536, neither, vec![]).expect("bound");
         let fd = &sockets[0][0].fd;
         rustix::net::listen(fd, 4).expect("listens");
         let _client = TcpStream::connect(places[0].ip()).expect("connected");
@@ -321,7 +378,7 @@ mod tests {
     fn all_shards_share_a_unix_socket_with_its_permissions() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("socket");
-        let AllBound { sockets, places } = bind_all(&[at(&path)], 2, 0, neither).expect("bound");
+        let AllBound { sockets, places } = bind_all(&[at(&path)], 2, 0, neither, vec![]).expect("bound");
         assert_eq!(places, [Place::Unix(path.clone())]);
         assert_eq!(rustix::fs::stat(&path).expect("a file").st_mode & 0o7777, 0o640);
         assert!(UnixStream::connect(&path).is_err(), "bound, but not listening");
@@ -338,13 +395,13 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("socket");
         let other = UnixListener::bind(&path).expect("bound");
-        let (place, error) = bind_all(&[at(&path)], 1, 0, neither).expect_err("taken");
+        let (place, error) = bind_all(&[at(&path)], 1, 0, neither, vec![]).expect_err("taken");
         assert_eq!((place, error.kind()), (Place::Unix(path.clone()), io::ErrorKind::AddrInUse));
         drop(other);
-        bind_all(&[at(&path)], 1, 0, neither).expect("replaced");
+        bind_all(&[at(&path)], 1, 0, neither, vec![]).expect("replaced");
         let file = folder.path().join("file");
         std::fs::write(&file, "kept").expect("written");
-        let (_, error) = bind_all(&[at(&file)], 1, 0, neither).expect_err("a file");
+        let (_, error) = bind_all(&[at(&file)], 1, 0, neither, vec![]).expect_err("a file");
         assert_eq!(error.kind(), io::ErrorKind::AlreadyExists);
         assert_eq!(std::fs::read(&file).expect("a file"), b"kept");
     }
@@ -354,7 +411,7 @@ mod tests {
         let address = listener("127.0.0.1:0").address;
         let web = Listener { address, http: true, ..Listener::of(Transport::WebSocket) };
         let listeners = [listener("127.0.0.1:0"), web];
-        let all = bind_all(&listeners, 1, 0, neither).expect("bound");
+        let all = bind_all(&listeners, 1, 0, neither, vec![]).expect("bound");
         let (interval, timeout) = (Duration::from_secs(30), Duration::from_millis(19_500));
         all.set_keep_alive(&listeners, interval, timeout).expect("set");
         for (index, is_probed) in [(0, true), (1, false)] {

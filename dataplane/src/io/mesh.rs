@@ -17,6 +17,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering, fence};
 
 const WORDS: usize = SHARDS_MAX / 64;
+/// Emptied batches on their way back to one shard.
+const RETURNS_MAX: usize = 4;
 
 /// Flags of a shard that other shards write, on their own cache lines.
 #[repr(align(128))]
@@ -43,6 +45,9 @@ pub struct Mesh<B> {
     senders: Vec<Option<Sender<B>>>,
     /// By source; `None` for the shard itself.
     receivers: Vec<Option<Consumer<B>>>,
+    /// By shard. One that sends more batches than it gets would otherwise allocate them anew.
+    returns: Arc<[crossbeam_channel::Sender<B>]>,
+    returned: crossbeam_channel::Receiver<B>,
     /// Sources with batches left over from the last turn.
     unfinished: ShardSet,
     /// Targets whose queue was full at the last attempt to send.
@@ -98,8 +103,13 @@ pub fn mesh<B>(entries: usize, bytes_max: usize, wakers: &[Waker]) -> Vec<Mesh<B
             waker: waker.clone(),
         })
         .collect();
-    let mut ends: Vec<Mesh<B>> = (0..shards)
-        .map(|me| Mesh {
+    let (returns, returned): (Vec<_>, Vec<_>) =
+        (0..shards).map(|_| crossbeam_channel::bounded(RETURNS_MAX)).unzip();
+    let returns: Arc<[_]> = returns.into();
+    let mut ends: Vec<Mesh<B>> = (returned.into_iter().enumerate())
+        .map(|(me, returned)| Mesh {
+            returns: returns.clone(),
+            returned,
             me: ShardId(me as u8),
             flags: flags.clone(),
             senders: Vec::new(),
@@ -174,20 +184,27 @@ impl<B> Mesh<B> {
     }
 
     /// Takes up to `max` batches from a shard and returns their number. If more are left, the shard stays
-    /// ready.
-    pub fn take(&mut self, from: ShardId, max: usize, mut each: impl FnMut(B)) -> usize {
+    /// ready. A batch that `each` returns goes back to the shard, without waking it.
+    pub fn take(&mut self, from: ShardId, max: usize, mut each: impl FnMut(B) -> Option<B>) -> usize {
         let Some(receiver) = self.receivers[from.index()].as_mut() else { return 0 };
         let mut taken = 0;
         while taken < max
             && let Ok(batch) = receiver.pop()
         {
-            each(batch);
+            if let Some(emptied) = each(batch) {
+                // If it has enough, this one is freed.
+                let _ = self.returns[from.index()].try_send(emptied);
+            }
             taken += 1;
         }
         if !receiver.is_empty() {
             self.unfinished = self.unfinished.with(from);
         }
         taken
+    }
+
+    pub fn take_returned(&self) -> Option<B> {
+        self.returned.try_recv().ok()
     }
 
     /// The sleeping shards that wait for room. Call it after taking batches, and wake them.
@@ -292,10 +309,19 @@ mod tests {
         }
         let mut got = Vec::new();
         assert_eq!(b.ready(), ShardSet::one(A));
-        assert_eq!(b.take(A, 3, |n| got.push(n)), 3);
+        assert_eq!(
+            b.take(A, 3, |n| {
+                got.push(n);
+                None
+            }),
+            3
+        );
         assert!(!b.begin_sleep());
         assert_eq!(b.ready(), ShardSet::one(A));
-        b.take(A, 3, |n| got.push(n));
+        b.take(A, 3, |n| {
+            got.push(n);
+            None
+        });
         assert_eq!(got, [0, 1, 2, 3, 4]);
         assert!(b.ready().is_empty() && b.begin_sleep());
     }
@@ -306,9 +332,9 @@ mod tests {
             let (mut a, mut b) = pair(256);
             let mut fill = || std::iter::from_fn(|| a.has_room(B).then(|| a.push(B, 0, bytes))).count();
             assert_eq!(fill(), expected[0]);
-            b.take(A, expected[1] - 1, drop);
+            b.take(A, expected[1] - 1, |_| None);
             assert_eq!(fill(), 0);
-            b.take(A, 1, drop);
+            b.take(A, 1, |_| None);
             assert_eq!(fill(), expected[1]);
         }
     }
@@ -334,7 +360,7 @@ mod tests {
         assert!(a.begin_sleep());
         let from = b.ready();
         assert_eq!(from, ShardSet::one(A));
-        b.take(A, 1, drop);
+        b.take(A, 1, |_| None);
         assert!(matches!(b.waiting_senders()[..], [(A, _)]));
         a.end_sleep();
         assert!(!a.begin_sleep(), "there is room for the waiting batch");
@@ -347,9 +373,9 @@ mod tests {
             a.push(B, 0, 100);
         }
         a.set_full(ShardSet::one(B));
-        b.take(A, 1, drop);
+        b.take(A, 1, |_| None);
         assert!(b.waiting_senders().is_empty() && a.begin_sleep());
-        b.take(A, 100, drop);
+        b.take(A, 100, |_| None);
         assert!(matches!(b.waiting_senders()[..], [(A, _)]));
     }
 
@@ -378,6 +404,7 @@ mod tests {
                 b.take(from, 3, |n| {
                     assert_eq!(n, expected);
                     expected += 1;
+                    None
                 });
                 b.waiting_senders().iter().for_each(|(shard, _)| b.waker(*shard).wake());
             }
@@ -398,5 +425,14 @@ mod tests {
             waker.clear();
         }
         end.end_sleep();
+    }
+
+    #[test]
+    fn a_few_emptied_batches_go_back_to_their_sender() {
+        let wakers = [Waker::new().unwrap(), Waker::new().unwrap()];
+        let mut ends = mesh::<usize>(64, usize::MAX, &wakers);
+        (0..RETURNS_MAX + 4).for_each(|n| _ = ends[0].push(ShardId(1), n, 0));
+        ends[1].take(ShardId(0), usize::MAX, Some);
+        assert!(std::iter::from_fn(|| ends[0].take_returned()).eq(0..RETURNS_MAX));
     }
 }

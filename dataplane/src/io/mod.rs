@@ -10,6 +10,8 @@ mod buffers;
 mod conns;
 mod driver;
 mod executor;
+mod inherited;
+pub mod keeper;
 pub mod kernel_tls;
 mod listen;
 pub mod logins;
@@ -28,6 +30,7 @@ mod vectors;
 mod vitals;
 pub mod wake;
 
+pub use inherited::Inherited;
 pub use listen::{Place, is_free};
 pub use probe::{Features, ProbeError};
 pub use spawn::{Plan, Running, ShardHandle, SpawnError, spawn_machines, spawn_shards};

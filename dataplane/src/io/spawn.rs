@@ -1,10 +1,11 @@
 //! Starts one pinned thread per shard and connects them with channels.
 
+use crate::io::Inherited;
 use crate::io::buffers::Buffers;
 use crate::io::conns::Conns;
 use crate::io::driver::Driver;
 use crate::io::executor;
-use crate::io::listen::{AllBound, Bound, Place, bind_all};
+use crate::io::listen::{AllBound, Bound, Place, bind_all, inherit};
 use crate::io::mesh::{Mesh, mesh};
 use crate::io::probe::Features;
 use crate::io::ring::{BUFFER_GROUP, Ring};
@@ -21,7 +22,7 @@ use shard::secrets::ListenerTls;
 use shard::usage::Usage;
 use shard::{HttpConfig, RelayConfig, Shard, ShardConfig};
 use std::io;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Instant;
@@ -70,6 +71,8 @@ pub struct Running {
     /// Ports chosen by the kernel are filled in. A shard listens only once it has received a
     /// [`FeedDown::Snapshot`].
     pub listening: Vec<Place>,
+    /// Copies of the sockets that the next data plane can take over. They stay open until these are dropped.
+    pub worth_keeping: Vec<OwnedFd>,
 }
 
 #[derive(Debug)]
@@ -118,10 +121,11 @@ pub enum SpawnError {
 ///
 /// # Errors
 /// See [`SpawnError`]. No thread is left running.
-pub fn spawn_shards(plan: Plan) -> Result<Running, SpawnError> {
+pub fn spawn_shards(plan: Plan, inherited: Inherited) -> Result<Running, SpawnError> {
     let usage = Usage::default();
     let make = move |config, now| Shard::new(ShardConfig { usage: usage.clone(), ..config }, now);
-    spawn_machines(plan, Accepting::NotYet, make)
+    let sockets = bind_listeners(&plan, inherited)?;
+    spawn_bound(plan, sockets, Accepting::NotYet, make)
 }
 
 /// Like [`spawn_shards`], for any machine. `make` creates it on the shard's own thread. Used by tests and
@@ -134,22 +138,41 @@ pub fn spawn_machines<M: Machine + 'static>(
     accepting: Accepting,
     make: impl Fn(ShardConfig, Instant) -> M + Clone + Send + 'static,
 ) -> Result<Running, SpawnError> {
-    let shards = plan.cores.len();
+    let sockets = bind_listeners(&plan, Inherited::default())?;
+    spawn_bound(plan, sockets, accepting, make)
+}
+
+fn bind_listeners(plan: &Plan, inherited: Inherited) -> Result<AllBound, SpawnError> {
+    let (shards, config) = (plan.cores.len(), &plan.config);
     if shards == 0 || shards > SHARDS_MAX || plan.seeds.len() != shards || plan.secrets.len() != shards {
         return Err(SpawnError::Cores { cores: shards, seeds: plan.seeds.len() });
     }
-    let mut listeners = plan.config.listeners.clone();
+    let mut listeners = config.listeners.clone();
     if !plan.relays.is_empty() {
-        let (address, backlog) = (plan.config.relay_address(), RELAY_BACKLOG);
+        let (address, backlog) = (config.relay_address(), RELAY_BACKLOG);
         listeners.push(Listener { address, backlog, ..Listener::of(Transport::RawSocket) });
     }
-    let config = &plan.config;
-    let all = bind_all(&listeners, shards, config.io.send_buffer, |address| config.serves_both(address))
+    let (send_buffer, serves_both) = (config.io.send_buffer, |address| config.serves_both(address));
+    let inherited = inherit(&config.listeners, send_buffer, serves_both, inherited);
+    let mut all = bind_all(&listeners, shards, send_buffer, serves_both, inherited)
         .map_err(|(place, source)| SpawnError::Listen { place, source })?;
-    let Timeouts { ping_interval, ping_timeout, .. } = plan.config.timeouts;
-    if let Err(error) = all.set_keep_alive(&plan.config.listeners, ping_interval, ping_timeout) {
+    for (index, socket) in all.sockets.iter_mut().flat_map(|sockets| sockets.iter_mut().enumerate()) {
+        socket.is_for_clients = config.listeners.get(index).is_some_and(|listener| !listener.is_of_bridge());
+    }
+    let Timeouts { ping_interval, ping_timeout, .. } = config.timeouts;
+    if let Err(error) = all.set_keep_alive(&config.listeners, ping_interval, ping_timeout) {
         tracing::warn!(%error, "clients that vanish will be noticed late");
     }
+    Ok(all)
+}
+
+fn spawn_bound<M: Machine + 'static>(
+    plan: Plan,
+    all: AllBound,
+    accepting: Accepting,
+    make: impl Fn(ShardConfig, Instant) -> M + Clone + Send + 'static,
+) -> Result<Running, SpawnError> {
+    let (shards, worth_keeping) = (plan.cores.len(), all.worth_keeping(&plan.config.listeners));
     let AllBound { sockets, places } = all;
     let wakers: Vec<Waker> =
         (0..shards).map(|_| Waker::new()).collect::<Result<_, _>>().map_err(SpawnError::Eventfd)?;
@@ -187,7 +210,7 @@ pub fn spawn_machines<M: Machine + 'static>(
     }
     // A thread that could not start drops its sender; its own result has the reason.
     if have_started && starts.iter().all(|start| start.recv().is_ok()) {
-        return Ok(Running { shards: handles, feed_up, logins, listening: places });
+        return Ok(Running { shards: handles, feed_up, logins, listening: places, worth_keeping });
     }
     Err(stop_all(handles)
         .unwrap_or(SpawnError::Ended { cpu: plan.cores[0], reason: "it did not start".into() }))

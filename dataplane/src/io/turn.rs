@@ -92,8 +92,6 @@ pub enum Accepting {
     /// Not before the first snapshot.
     NotYet,
     Yes,
-    /// Not any more, because the shard is draining.
-    Over,
 }
 
 /// Sends that complete only on failure.
@@ -108,6 +106,8 @@ pub struct Listening {
     /// `None` once a drain has closed it.
     socket: Option<Bound>,
     armed: bool,
+    /// It is closed as soon as it is not armed.
+    is_closing: bool,
 }
 
 /// The shard's ends of its channels to the uplink thread.
@@ -139,7 +139,11 @@ impl<M: Machine> Turn<M> {
         feed: Feed,
         features: Features,
     ) -> io::Result<Self> {
-        let listeners = sockets.into_iter().map(|socket| Listening { socket: Some(socket), armed: false });
+        let listeners = sockets.into_iter().map(|socket| Listening {
+            socket: Some(socket),
+            armed: false,
+            is_closing: false,
+        });
         let now = Instant::now();
         let mut turn = Self {
             ring,

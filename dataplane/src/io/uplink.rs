@@ -7,8 +7,8 @@
 mod checker;
 mod mailbox;
 
-use crate::io::Waker;
 use crate::io::logins::LoginsEnd;
+use crate::io::{Waker, keeper};
 use crate::reload::Reload;
 use crate::uplink::{Identity, Output, Uplink};
 use base::limits::LINK_FRAME_BYTES_MAX;
@@ -216,6 +216,11 @@ impl Driver {
                     tracing::warn!(reason, "closed the link to the control plane");
                     self.socket = None;
                 }
+                Output::Stopping { within } => {
+                    if let Err(error) = keeper::announce_stop(within) {
+                        tracing::warn!(%error, "cannot tell the service manager that this process stops");
+                    }
+                }
                 Output::Exit { clean } => {
                     return Some(if clean { UplinkEnd::Drained } else { UplinkEnd::DrainTimedOut });
                 }
@@ -237,7 +242,7 @@ impl Driver {
                     mailbox.put(down);
                 }
             }
-            Output::Logins(_) | Output::Close { .. } | Output::Exit { .. } => {}
+            Output::Logins(_) | Output::Close { .. } | Output::Stopping { .. } | Output::Exit { .. } => {}
         }
     }
 

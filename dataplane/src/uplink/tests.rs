@@ -13,7 +13,7 @@ fn uplink(shards: usize, now: Instant) -> Uplink {
         shards,
         version: "v".to_owned(),
         listeners: vec![],
-        drain_timeout: DRAIN,
+        drain: DrainSettings { timeout: DRAIN, ..DrainSettings::default() },
     };
     Uplink::new(identity, now)
 }
@@ -199,7 +199,7 @@ fn a_drain_ends_at_its_deadline_at_the_latest() {
     let mut uplink = uplink(2, now);
     uplink.drain(now);
     uplink.drain(now + DRAIN);
-    assert_eq!(outputs(&mut uplink), ["Shards(Drain)"], "Drain is sent once");
+    assert_eq!(outputs(&mut uplink), ["Stopping { within: 11s }", "Shards(Drain)"], "Drain is sent once");
     uplink.reported(now, FeedUp::Drained { shard: ShardId(0) });
     uplink.timeout(now + DRAIN);
     assert!(outputs(&mut uplink).is_empty());
@@ -207,6 +207,42 @@ fn a_drain_ends_at_its_deadline_at_the_latest() {
     assert_eq!(outputs(&mut uplink), ["Exit { clean: false }"]);
     uplink.reported(now, FeedUp::Drained { shard: ShardId(1) });
     assert!(outputs(&mut uplink).is_empty(), "Exit is sent once");
+}
+
+#[test]
+fn a_stop_pauses_and_sheds_until_all_shards_are_done_or_the_time_is_over() {
+    let (now, second) = (Instant::now(), Duration::from_secs(1));
+    for is_in_time in [true, false] {
+        let mut uplink = established(2, now);
+        let pace = model::config::Drain { pause: second / 2, rate: 100, spread_max: second / 4 };
+        uplink.drain.configure(DrainSettings { pace, timeout: DRAIN });
+        uplink.drain(now);
+        assert_eq!(frames(&mut uplink), [Up::Draining]);
+        assert_eq!(outputs(&mut uplink), ["Stopping { within: 11.75s }", "Shards(Stopping)"]);
+        assert_eq!(uplink.deadline(), now + second / 2);
+        uplink.timeout(now + second / 2);
+        uplink.reported(now, FeedUp::Shed { shard: ShardId(0) });
+        uplink.received(now, Down::Restart);
+        assert_eq!(outputs(&mut uplink), ["Shards(Shed { interval: 20ms })"]);
+        match is_in_time {
+            true => uplink.reported(now, FeedUp::Shed { shard: ShardId(1) }),
+            false => uplink.timeout(now + second * 3 / 4),
+        }
+        assert_eq!(outputs(&mut uplink), ["Shards(Drain)"]);
+    }
+}
+
+#[test]
+fn a_restart_has_no_pace_and_becomes_a_stop_by_a_signal() {
+    let now = Instant::now();
+    let mut uplink = established(1, now);
+    let pace = model::config::Drain { pause: DRAIN, ..Default::default() };
+    uplink.drain.configure(DrainSettings { pace, timeout: DRAIN });
+    uplink.received(now, Down::Restart);
+    assert_eq!(outputs(&mut uplink), ["Shards(Drain)"]);
+    uplink.drain(now);
+    assert_eq!(outputs(&mut uplink), ["Stopping { within: 21s }"]);
+    assert_eq!(frames(&mut uplink), [Up::Draining]);
 }
 
 fn retained(link: UplinkId, id: u64) -> FeedUp {
@@ -223,7 +259,7 @@ fn a_drain_waits_for_unsent_frames() {
         uplink.drain(now);
         uplink.reported(now, retained(uplink.link(), 0));
         uplink.reported(now, FeedUp::Drained { shard: ShardId(0) });
-        assert_eq!(outputs(&mut uplink), ["Shards(Drain)"]);
+        assert_eq!(outputs(&mut uplink), ["Stopping { within: 11s }", "Shards(Drain)"]);
         if is_lost {
             uplink.disconnected(now);
             assert!(matches!(uplink.poll(), Some(Output::Shards(FeedDown::LinkLost))));

@@ -7,6 +7,7 @@ pub mod cluster;
 pub mod consensus;
 mod orders;
 pub mod partitions;
+pub mod rebalance;
 pub mod sessions;
 mod top;
 

@@ -227,6 +227,17 @@ pub enum ClusterCommand {
         #[arg(value_name = "HOST:PORT", value_parser = target)]
         target: String,
     },
+    /// Send clients away from full nodes until all nodes have about as many
+    ///
+    /// The clients reconnect, and their load balancer picks a node. Interrupting the command ends the moves.
+    Rebalance {
+        /// Sessions to end each second, in the whole cluster
+        #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
+        rate: u64,
+        /// Only show the sessions of each node, and how many would move
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// Move all replicas to other nodes and leave the cluster; the running node goes on alone
     Leave,
     /// Remove a node that is down or has left from the running node's list

@@ -97,6 +97,9 @@ impl Cli {
             Command::Cluster(ClusterCommand::Status) => cluster::status(&config()?),
             Command::Cluster(ClusterCommand::Conflicts) => cluster::conflicts(&config()?),
             Command::Cluster(ClusterCommand::Join { target }) => cluster::join(&config()?, target),
+            Command::Cluster(ClusterCommand::Rebalance { rate, dry_run }) => {
+                commands::rebalance::rebalance(&config()?, rate, dry_run)
+            }
             Command::Cluster(ClusterCommand::Leave) => cluster::leave(&config()?),
             Command::Cluster(ClusterCommand::Forget { node }) => cluster::forget(&config()?, node),
             Command::Consensus(command) => command.run(&config()?),

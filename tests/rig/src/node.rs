@@ -277,6 +277,7 @@ impl Node {
                 );
                 self.drained[shard] = true;
             }
+            FeedUp::Shed { .. } => {}
             FeedUp::Reached { nodes, .. } => self.reached[shard] = nodes,
             FeedUp::Stats { .. } | FeedUp::Confirmed { .. } | FeedUp::Send { .. } | FeedUp::Close { .. } => {}
         }

@@ -193,7 +193,7 @@ fn start(index: usize, shards: usize, change: &impl Fn(usize, &mut Config)) -> (
         uplink_waker: Waker::new().expect("an eventfd"),
         config,
     };
-    let running = spawn_shards(plan).expect("the shards start");
+    let running = spawn_shards(plan, Default::default()).expect("the shards start");
     let id = NodeId([index as u8 + 1; 16]);
     let node = Node {
         id,

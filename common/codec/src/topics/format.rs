@@ -54,11 +54,7 @@ impl Format {
     /// The MQTT payload for any arguments; `None` if the format cannot express them.
     #[inline]
     pub fn bytes<'a>(self, from: Serializer, payload: Payload<'a>, out: &'a mut Vec<u8>) -> Option<&'a [u8]> {
-        if let (Serializer::MsgPack, Some([MSGPACK_ONE, only @ ..]), None) =
-            (from, payload.args, payload.kwargs)
-            && let [BIN_8, _, bytes @ ..] | [BIN_16, _, _, bytes @ ..] | [BIN_32, _, _, _, _, bytes @ ..] =
-                only
-        {
+        if let Some(bytes) = only_binary(from, payload) {
             return Some(bytes);
         }
         out.clear();
@@ -105,6 +101,19 @@ impl Format {
 
     fn serializer(self) -> Serializer {
         if self == Self::Cbor { Serializer::Cbor } else { Serializer::Json }
+    }
+}
+
+/// The bytes of a payload that is one binary argument in MessagePack. They are the same in every format.
+#[inline]
+pub fn only_binary(from: Serializer, payload: Payload<'_>) -> Option<&[u8]> {
+    let (Serializer::MsgPack, Some([MSGPACK_ONE, only @ ..]), None) = (from, payload.args, payload.kwargs)
+    else {
+        return None;
+    };
+    match only {
+        [BIN_8, _, bytes @ ..] | [BIN_16, _, _, bytes @ ..] | [BIN_32, _, _, _, _, bytes @ ..] => Some(bytes),
+        _ => None,
     }
 }
 

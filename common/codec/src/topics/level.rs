@@ -26,17 +26,41 @@ pub(super) fn push_level(component: &str, is_first: bool, out: &mut String) {
 /// Appends a whole name with `TO` for each separator `FROM`. False, with nothing done, if it may need more.
 #[inline]
 pub(super) fn push_plain<const FROM: u8, const TO: u8>(name: &str, out: &mut String) -> bool {
-    let (mut is_plain, mut before) = (!name.starts_with("wamp"), FROM);
-    for byte in name.bytes() {
-        is_plain &= if byte == FROM { before != FROM } else { PLAIN[usize::from(byte)] };
-        before = byte;
+    const { assert!(FROM.is_ascii() && TO.is_ascii()) };
+    let bytes = name.as_bytes();
+    let is_inner = |byte: Option<&u8>| byte.is_some_and(|byte| *byte != FROM && is_plain::<FROM>(*byte, 0));
+    if name.starts_with("wamp") || !is_inner(bytes.first()) || !is_inner(bytes.last()) {
+        return false;
     }
-    is_plain &= before != FROM;
-    if is_plain {
-        // The mask tells the compiler that each character is one byte.
-        out.extend(name.bytes().map(|byte| char::from(if byte == FROM { TO } else { byte & 0x7f })));
+    // Blocks of a fixed length become vector instructions. The last one may overlap the one before it.
+    let blocks = |length: usize| (0..length).step_by(BLOCK).map(move |at| at.min(length - BLOCK));
+    let are_plain = |before: &[u8], bytes: &[u8]| {
+        bytes.iter().zip(before).fold(true, |all, (byte, before)| all & is_plain::<FROM>(*byte, *before))
+    };
+    let is_whole_plain = match bytes.len() {
+        ..=BLOCK => are_plain(bytes, &bytes[1..]),
+        length => blocks(length - 1).all(|at| are_plain(&bytes[at..][..BLOCK], &bytes[at + 1..][..BLOCK])),
+    };
+    if is_whole_plain {
+        let start = out.len();
+        out.push_str(name);
+        // SAFETY: only ASCII bytes are replaced, by ASCII bytes.
+        let pushed = unsafe { &mut out.as_bytes_mut()[start..] };
+        let replace =
+            |bytes: &mut [u8]| bytes.iter_mut().for_each(|it| *it = if *it == FROM { TO } else { *it });
+        match pushed.len() {
+            ..BLOCK => replace(pushed),
+            length => blocks(length).for_each(|at| replace(&mut pushed[at..][..BLOCK])),
+        }
     }
-    is_plain
+    is_whole_plain
+}
+
+/// Whether a byte stands for itself on both sides, or is a separator `FROM` that ends no empty level.
+#[inline(always)]
+fn is_plain<const FROM: u8>(byte: u8, before: u8) -> bool {
+    let is_special = (byte == b'.') | (byte == b'/') | (byte == b'+') | (byte == b'#') | (byte == b'%');
+    (byte.wrapping_sub(b'!') <= b'~' - b'!') & !is_special | (byte == FROM) & (before != FROM)
 }
 
 fn is_padded(level: &str, is_first: bool) -> bool {
@@ -84,13 +108,4 @@ fn escaped(text: &str) -> Option<char> {
 /// The code of `%` itself.
 const STEP: &str = "25";
 
-/// Bytes that mean the same on both sides.
-const PLAIN: [bool; 256] = {
-    let mut plain = [false; 256];
-    let mut byte = b'!';
-    while byte <= b'~' {
-        plain[byte as usize] = !matches!(byte, b'.' | b'/' | b'+' | b'#' | b'%');
-        byte += 1;
-    }
-    plain
-};
+const BLOCK: usize = 16;

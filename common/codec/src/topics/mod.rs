@@ -4,5 +4,5 @@ mod format;
 mod level;
 mod space;
 
-pub use format::Format;
+pub use format::{Format, only_binary};
 pub use space::{PREFIX_BYTES_MAX, PayloadRule, Space, SpaceError, TopicError};

@@ -67,6 +67,13 @@ impl Space {
         bounded(out)
     }
 
+    /// As [`Self::uri`], if the name is valid and has nothing to escape.
+    #[inline]
+    pub fn plain_uri<'o>(&self, topic: &str, out: &'o mut String) -> Option<&'o str> {
+        self.begin(topic, out).ok()?;
+        push_plain::<b'/', b'.'>(topic, out).then_some(out)
+    }
+
     /// The pattern of a topic filter.
     pub fn pattern<'o>(&self, filter: &str, out: &'o mut String) -> Result<(Match, &'o str), TopicError> {
         self.begin(filter, out)?;

@@ -7,20 +7,22 @@ use super::serializer::Serializer;
 use super::traffic::Plain;
 use super::writer::Format;
 
-/// Messages `[code, before?, id, after?, {}, args?, kwargs?]`.
+/// Messages `[code, before?, id, after?, details, args?, kwargs?]`.
 #[derive(Clone, Copy, Debug)]
 pub struct Burst<'a> {
     pub serializer: Serializer,
     pub code: u64,
     pub before: Option<u64>,
     pub after: Option<u64>,
+    /// The details have the URI of each message as `topic`. Otherwise they are empty.
+    pub names_topics: bool,
     /// Either all have `args` or none, and so with `kwargs`.
     pub messages: &'a [Plain<'a>],
 }
 
 impl Burst<'_> {
-    /// Most bytes of a message beside its payload.
-    pub const HEAD_BYTES_MAX: usize = 48;
+    /// Most bytes of a message beside its payload and its topic.
+    pub const HEAD_BYTES_MAX: usize = 64;
 
     /// Appends each message behind `ROOM` free bytes, and calls `finish` with the place of these.
     #[inline]
@@ -44,13 +46,25 @@ impl Burst<'_> {
                 comma(out);
             }
         });
-        let after = Piece::new(out, |out| {
+        let begin_details = |out: &mut Vec<u8>| {
             comma(out);
             if let Some(id) = self.after {
                 F::uint(out, id);
                 comma(out);
             }
-            F::begin(out, true, 0);
+            F::begin(out, true, self.names_topics.into());
+        };
+        let before_topic = self.names_topics.then(|| {
+            Piece::new(out, |out| {
+                begin_details(out);
+                F::str(out, "topic");
+                F::separate(out, true, 1);
+            })
+        });
+        let after = Piece::new(out, |out| {
+            if !self.names_topics {
+                begin_details(out);
+            }
             F::end(out, true);
             if parts > 0 {
                 comma(out);
@@ -59,16 +73,38 @@ impl Burst<'_> {
                 F::list(out, &[], |_, ()| {});
             }
         });
-        for Plain { id, payload } in self.messages {
+        let pieces = (&before, &after);
+        match before_topic {
+            None => self.put_each::<F>(pieces, out, |_, _| {}, finish),
+            Some(before_topic) => {
+                let topic = |uri: &str, out: &mut Vec<u8>| {
+                    before_topic.put(out);
+                    F::str(out, uri);
+                };
+                self.put_each::<F>(pieces, out, topic, finish);
+            }
+        }
+    }
+
+    #[inline(always)]
+    fn put_each<F: Format>(
+        &self,
+        (before, after): (&Piece, &Piece),
+        out: &mut Vec<u8>,
+        topic: impl Fn(&str, &mut Vec<u8>),
+        finish: impl Fn(usize, &mut Vec<u8>),
+    ) {
+        for Plain { id, uri, payload } in self.messages {
             let start = out.len();
             before.put(out);
             F::uint(out, *id);
+            topic(uri, out);
             after.put(out);
             if let Some(args) = payload.args {
                 out.extend_from_slice(args);
             }
             if let Some(kwargs) = payload.kwargs {
-                comma(out);
+                F::separate(out, false, 1);
                 out.extend_from_slice(kwargs);
             }
             F::end(out, false);

@@ -1,7 +1,7 @@
 //! Reads the messages that carry most traffic: PUBLISH, CALL and YIELD.
 //!
-//! A busy client sends many in a row that differ only in id and payload. Such a *burst* is handed over as
-//! one, so that it is checked and routed once.
+//! A busy client sends many in a row that differ only in id and payload, or publications to any topics. Such
+//! a *burst* is handed over as one, so that it is checked and routed together.
 
 use super::cbor::CborReader;
 use super::json::JsonReader;
@@ -20,15 +20,17 @@ pub trait Traffic {
     fn publish(self, request: u64, options: &Dict<'_>, topic: &str, payload: &Payload<'_>);
     fn call(self, request: u64, options: &Dict<'_>, procedure: &str, payload: &Payload<'_>);
     fn answer(self, request: u64, options: &Dict<'_>, payload: &Payload<'_>);
-    /// Two or more messages with this code and URI, and without options. Either all have `args` or none, and
-    /// so with `kwargs`.
-    fn burst(self, code: u64, uri: &str, burst: &mut [Plain<'_>]);
+    /// Two or more messages with this code and without options. Only publications differ in their URIs.
+    /// Either all have `args` or none, and so with `kwargs`.
+    fn burst(self, code: u64, burst: &mut [Plain<'_>]);
 }
 
 /// A message of a burst.
 #[derive(Clone, Copy, Debug)]
 pub struct Plain<'a> {
     pub id: u64,
+    /// Its topic or procedure; empty for a result.
+    pub uri: &'a str,
     pub payload: Payload<'a>,
 }
 
@@ -61,17 +63,22 @@ fn take<'a, R: Reader<'a>, T: Traffic>(messages: &[&'a [u8]], mut taker: T) -> R
     let id_end = reader.position();
     expect(is_wamp_id(id) && reader.more()?)?;
     let options = Dict::checked(R::SERIALIZER, reader.options(open)?);
-    let mut uri = Text::Borrowed("");
+    let (mut uri, mut uri_at) = (Text::Borrowed(""), id_end);
     if code != code::YIELD {
         expect(reader.more()?)?;
+        uri_at = reader.position();
         uri = reader.text()?;
     }
     let before_payload = reader.clone();
     let payload = payload(&mut reader, open)?;
-    let (before, after) = (&bytes[..id_at], &bytes[id_end..before_payload.position()]);
-    if options.is_empty() && others.first().is_some_and(|next| has(next, id_end, after)) {
-        let model = Model { before, after, reader: before_payload, open, first: Plain { id, payload } };
-        match model.take_burst(code, &uri, others, taker) {
+    if let Some(next) = others.first().filter(|_| options.is_empty())
+        && let (before, after) = (&bytes[..id_at], &bytes[id_end..before_payload.position()])
+        && let before_topic = (code == code::PUBLISH).then(|| &bytes[id_end..uri_at])
+        && has(next, id_end, before_topic.unwrap_or(after))
+    {
+        let first = Plain { id, uri: &uri, payload };
+        let model = Model { before, after, before_topic, reader: before_payload, open, first };
+        match model.take_burst(code, others, taker) {
             Ok(count) => return Ok(count),
             Err(unused) => taker = unused,
         }
@@ -84,28 +91,25 @@ fn take<'a, R: Reader<'a>, T: Traffic>(messages: &[&'a [u8]], mut taker: T) -> R
     Ok(1)
 }
 
-/// The first message of a burst. The others are compared with it instead of parsed, but for id and payload.
-struct Model<'a, R> {
+/// The first message of a burst. The others are compared with it instead of parsed, but for id, payload
+/// and another topic.
+struct Model<'a, 'u, R> {
     /// Its bytes before the id, and from the id to the payload.
     before: &'a [u8],
     after: &'a [u8],
+    /// Of a publication: its bytes from the id to the topic.
+    before_topic: Option<&'a [u8]>,
     /// As it was before the payload.
     reader: R,
     open: usize,
-    first: Plain<'a>,
+    first: Plain<'u>,
 }
 
-impl<'a, R: Reader<'a>> Model<'a, R> {
+impl<'a: 'u, 'u, R: Reader<'a>> Model<'a, 'u, R> {
     /// Gives `taker` back if the next message is of another kind.
     #[inline(never)]
-    fn take_burst<T: Traffic>(
-        &self,
-        code: u64,
-        uri: &str,
-        others: &[&'a [u8]],
-        taker: T,
-    ) -> Result<usize, T> {
-        let mut burst = ArrayVec::<Plain<'a>, BURST_MAX>::new();
+    fn take_burst<T: Traffic>(&self, code: u64, others: &[&'a [u8]], taker: T) -> Result<usize, T> {
+        let mut burst = ArrayVec::<Plain<'u>, BURST_MAX>::new();
         burst.push(self.first);
         for bytes in &others[..others.len().min(BURST_MAX - 1)] {
             let Ok(plain) = self.read(bytes) else { break };
@@ -114,24 +118,32 @@ impl<'a, R: Reader<'a>> Model<'a, R> {
         if burst.len() == 1 {
             return Err(taker);
         }
-        taker.burst(code, uri, &mut burst);
+        taker.burst(code, &mut burst);
         Ok(burst.len())
     }
 
     #[inline(always)]
-    fn read(&self, bytes: &'a [u8]) -> Result<Plain<'a>, Fault> {
+    fn read(&self, bytes: &'a [u8]) -> Result<Plain<'u>, Fault> {
         expect(has(bytes, 0, self.before))?;
         let mut reader = self.reader.over(bytes)?;
         reader.seek(self.before.len());
         let id = reader.uint()?;
-        expect(is_wamp_id(id) && has(bytes, reader.position(), self.after))?;
-        reader.seek(reader.position() + self.after.len());
+        expect(is_wamp_id(id))?;
+        let uri = if has(bytes, reader.position(), self.after) {
+            reader.seek(reader.position() + self.after.len());
+            self.first.uri
+        } else {
+            let before_topic = self.before_topic.filter(|it| has(bytes, reader.position(), it));
+            reader.seek(reader.position() + before_topic.ok_or(Fault::Kind)?.len());
+            let Text::Borrowed(topic) = reader.text()? else { return Err(Fault::Kind) };
+            topic
+        };
         let (payload, first) = (payload(&mut reader, self.open)?, &self.first.payload);
         expect(
             payload.args.is_some() == first.args.is_some()
                 && payload.kwargs.is_some() == first.kwargs.is_some(),
         )?;
-        Ok(Plain { id, payload })
+        Ok(Plain { id, uri, payload })
     }
 }
 

@@ -5,7 +5,7 @@ use super::kind::Kind;
 use super::listener::{Compression, Transport};
 use super::mqtt::WhenFull;
 use super::session::SlowPolicy;
-use super::tls::{ClientCertificates, TlsVersion};
+use super::tls::{ClientCertificates, TlsResumption, TlsVersion};
 use super::value::Value;
 use crate::rules::Anonymous;
 use base::ids::Match;
@@ -26,4 +26,4 @@ macro_rules! choices {
 }
 
 choices!(Anonymous, ClientCertificates, Compression, Discovery, Match);
-choices!(SlowPolicy, TlsVersion, Transport, WhenFull);
+choices!(SlowPolicy, TlsResumption, TlsVersion, Transport, WhenFull);

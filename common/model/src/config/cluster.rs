@@ -98,7 +98,8 @@ table! {
         /// A process that pauses for 2 s (a debugger, a slow disk, a live migration) still has half a second
         /// to show that it is alive.
         suspicion: Duration = "2500ms", Time(ms(100), ms(600_000)), Control;
-        /// Nodes that are down or have left are forgotten after this time.
+        /// Nodes that are down or have left are forgotten after this time, or sooner if a new node needs the
+        /// place.
         ///
         /// A node that returns within a day is recognised. `signalbox cluster forget` is quicker.
         forget_after: Duration = "1d", Time(MINUTE, Duration::from_secs(30 * 24 * 60 * 60)), Control;
@@ -182,8 +183,8 @@ table! {
         ///
         /// A node that pauses briefly loses nothing, and a longer pause costs each shard at most this much
         /// memory. The newest events are dropped, because that needs no search of the queue. The queues count
-        /// towards `memory.max`, and together get at most half of it. The first quarter goes to whichever
-        /// queue needs it, and the second is divided equally among them
+        /// towards `memory.max`, and together normally get at most half of it. The first quarter goes to
+        /// whichever queue needs it, and the second is divided equally among them
         /// (`signalbox_relay_memory_full_total`). So slow nodes do not slow down local clients, unless slow
         /// clients fill the other half.
         queue_max: u32 = "16MiB", Size(1 << 20, 1 << 30), Data;

@@ -5,6 +5,7 @@ use super::bridge::{Bridge, Outbound, Procedure, Service, Upstream, Webhook};
 use super::cluster::{Aae, Cluster, Discovery, Relay};
 use super::consensus::Consensus;
 use super::cores::Cores;
+use super::drain::Drain;
 use super::gateway::Gateway;
 use super::key::Table;
 use super::listener::Listener;
@@ -30,6 +31,7 @@ pub const TABLES: &[&Table] = &[
     ApiConfig::TABLE,
     Limits::TABLE,
     Timeouts::TABLE,
+    Drain::TABLE,
     Http::TABLE,
     Gateway::TABLE,
     Mqtt::TABLE,
@@ -68,6 +70,7 @@ pub struct Config {
     pub api: ApiConfig,
     pub limits: Limits,
     pub timeouts: Timeouts,
+    pub drain: Drain,
     pub http: Http,
     pub gateway: Gateway,
     pub mqtt: Mqtt,

@@ -4,7 +4,7 @@ use super::key::keys;
 use super::kind::Kind::{self, Integer, Size, Text};
 use super::reader::{Section, Source};
 use super::table::table;
-use super::tls::{self, ClientCertificates, PEM_FILE, PEM_FILES, TlsFiles, TlsVersion};
+use super::tls::{self, ClientCertificates, PEM_FILE, PEM_FILES, TlsFiles, TlsResumption, TlsVersion};
 use super::value::{self, Value};
 use crate::security::network::Network;
 use base::labels;
@@ -192,6 +192,11 @@ table! {
         ///
         /// Older clients support only 1.2. Older versions are insecure and not offered.
         tls_version_min: TlsVersion = "1.2", Kind::Choice(TlsVersion::NAMES), Now;
+        /// Which clients may resume a TLS session with a ticket: `"off"`, `"1.3"` or `"all"` (TLS 1.2 too).
+        ///
+        /// Tickets cost TLS 1.2 its forward secrecy: whoever gets the cluster key later can decrypt recorded
+        /// connections. That does not apply to TLS 1.3.
+        tls_resumption: TlsResumption = "1.3", Kind::Choice(TlsResumption::NAMES), Now;
         /// Let the kernel encrypt outgoing data (kTLS) where it can. Only for TLS 1.3 over TCP.
         ///
         /// It pays off with network cards that offload encryption, so measure first. A connection that needs

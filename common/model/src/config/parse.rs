@@ -4,6 +4,7 @@ use super::api::ApiConfig;
 use super::bridge::Outbound;
 use super::cluster::{Aae, Cluster, Relay};
 use super::consensus::Consensus;
+use super::drain::Drain;
 use super::error::{ConfigErrors, Remark};
 use super::file::{Config, TABLES};
 use super::gateway::Gateway;
@@ -57,6 +58,7 @@ impl Config {
             aae: Aae::read(&source.section(Aae::TABLE), Aae::default()),
             relay: Relay::read(&source.section(Relay::TABLE), Relay::default()),
             consensus: Consensus::read(&source.section(Consensus::TABLE), Consensus::default()),
+            drain: Drain::read(&source.section(Drain::TABLE), Drain::default()),
             partitions: Partitions::read(&source.section(Partitions::TABLE), Partitions::default()),
             log: Log::read(&source.section(Log::TABLE), Log::default()),
         };

@@ -92,7 +92,7 @@ table! {
         address_logins_max: u32 = 0, Integer(0, 1_000_000), Now;
         /// Maximum requests per second from all sessions of one address; 0: no limit.
         ///
-        /// PUBLISH, CALL, SUBSCRIBE and REGISTER count. Off, because counting slows each of them down.
+        /// PUBLISH, CALL, SUBSCRIBE and REGISTER count.
         address_message_rate_max: u32 = 0, Integer(0, 100_000_000), Now;
         /// Maximum number of realms on the node.
         ///

@@ -76,6 +76,7 @@ impl Config {
             self.api.settings(),
             self.limits.settings(),
             self.timeouts.settings(),
+            self.drain.settings(),
             self.http.settings(),
             self.gateway.settings(),
             self.mqtt.settings(),

@@ -25,6 +25,16 @@ labels! {
     }
 }
 
+labels! {
+    /// The versions of TLS whose sessions can be resumed.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum TlsResumption {
+        Off = "off",
+        V13 = "1.3",
+        All = "all",
+    }
+}
+
 /// The certificates and keys of a TLS server: one key for each certificate, and at least one pair.
 #[derive(Clone, Copy, Debug)]
 pub struct TlsFiles<'a> {

@@ -28,6 +28,8 @@ use rkyv::{Archive, Deserialize, Portable, Serialize};
 pub const LINK_PROTOCOL: u32 = 9;
 /// The version of release 0.1.0, so that the planes of a node can be upgraded one after the other.
 pub const LINK_PROTOCOL_MIN: u32 = 8;
+/// The version that brought [`Down::Restart`].
+pub const RESTART_UPLINK: u32 = 9;
 /// The advice for a plane that speaks an older version.
 pub const UPGRADE_ADVICE: &str = "upgrade both planes to release 0.1.0 first";
 
@@ -188,6 +190,8 @@ pub enum Down {
     Batch { shard: ShardId, bytes: Vec<u8>, more: bool },
     /// A packet of the [`Pipe`](base::pipe::Pipe) from the persistent MQTT sessions to a shard.
     Inbox { shard: ShardId, packet: Vec<u8> },
+    /// As `Drain`, but another data plane follows. Since protocol 9.
+    Restart,
 }
 
 /// The packet is not a frame. Nothing was changed.

@@ -4,8 +4,7 @@ use crate::cluster;
 use crate::console::troubles;
 use crate::node::Node;
 use crate::reply::hex;
-use crate::sessions::ask_router;
-use model::security::order::ADMIN_REALM;
+use crate::sessions::all_rows;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -95,8 +94,7 @@ impl Nodes {
 }
 
 async fn shards(this: &Node) -> Option<BTreeMap<String, Shard>> {
-    let asked = ask_router(&this.handle, ADMIN_REALM, "survey.shards".to_owned(), json!([]), json!({}));
-    serde_json::from_value(timeout(SURVEY_TIME, asked).await.ok()?.ok()?["value"]["rows"].take()).ok()
+    Some(timeout(SURVEY_TIME, all_rows(&this.handle, "survey.shards")).await.ok()?.ok()?.0)
 }
 
 /// A little longer than the data plane waits for other nodes.

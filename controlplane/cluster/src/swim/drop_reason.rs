@@ -17,7 +17,7 @@ labels! {
         Incompatible = "incompatible",
         /// Sent by another process with our node id.
         Own = "own",
-        /// There are [`super::member::MEMBERS_MAX`] members.
+        /// There are [`super::member::MEMBERS_MAX`] members, and none can make room.
         Full = "full",
     }
 }
@@ -36,7 +36,7 @@ impl DropReason {
                 "it speaks no protocol version that this node speaks; upgrade the older one"
             }
             Self::Own => "it has our own node id; a data folder must not be used by two nodes",
-            Self::Full => "there are too many members; forget nodes that are gone for good",
+            Self::Full => "the cluster is full; stop a node, or forget nodes that are down for good",
         }
     }
 }

@@ -361,6 +361,8 @@ const FLAG_LEAVING: u8 = 1;
 pub const PROTOCOL: (u16, u16) = (4, 5);
 /// The first version with partitions and detours.
 pub const PARTITIONS_PROTOCOL: u16 = 5;
+/// The first version in which a full cluster tells a node that it is refused.
+pub const REFUSALS_PROTOCOL: u16 = 5;
 
 #[cfg(test)]
 pub mod tests {

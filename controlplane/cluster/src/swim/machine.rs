@@ -1,10 +1,12 @@
 //! The membership protocol: filters packets, runs foca and encrypts its output.
 
+pub(super) mod room;
+
 use crate::swim::drop_reason::DropReason;
 use crate::swim::fallback::Probe;
 use crate::swim::health::Health;
 use crate::swim::identity::{CodecError, Identity, Wire};
-use crate::swim::member::{Change, MEMBERS_MAX, Member, State};
+use crate::swim::member::{Change, Member, State};
 use crate::swim::replay::Window;
 use crate::swim::seal::Sealer;
 use crate::swim::settings::{HINT_BYTES_MAX, Settings};
@@ -39,6 +41,8 @@ pub enum Output {
     },
     /// The cluster had declared this node down; it rejoins under a new identity.
     Rejoined,
+    /// A member that was down or had left is forgotten to make room for a new node.
+    Displaced(Member),
 }
 
 /// Counters since the start.
@@ -76,6 +80,7 @@ pub struct Swim {
     known: BTreeMap<Uuid, Member>,
     /// Forgotten identities, newest first: other nodes may still report them as down.
     forgotten: VecDeque<Identity>,
+    refusal: Option<Refusal>,
     seeds: Vec<SocketAddr>,
     /// Seeds an operator has named.
     named: Vec<SocketAddr>,
@@ -156,6 +161,7 @@ impl Swim {
             windows: BTreeMap::new(),
             known: BTreeMap::new(),
             forgotten: VecDeque::new(),
+            refusal: None,
             seeds: settings.seeds,
             named: vec![],
             probe: Probe::default(),
@@ -294,13 +300,7 @@ impl Swim {
         if member.state.is_alive() {
             return Err(ForgetError::Lives);
         }
-        let gone = foca::Timer::RemoveDown(member.identity.clone());
-        let _ = self.foca.handle_timer(gone, &mut self.effects);
-        if let Some(member) = self.known.remove(&node) {
-            self.forgotten.truncate(FORGOTTEN_MAX - 1);
-            self.forgotten.push_front(member.identity);
-        }
-        self.windows.remove(&node);
+        self.remove(node);
         self.settle();
         Ok(())
     }
@@ -336,16 +336,18 @@ impl Swim {
         self.counts
     }
 
-    /// Decrypts and filters a packet for foca; none: it is our own. Also returns the incarnation of this node
-    /// that the sender suspects.
+    /// Decrypts and filters a packet for foca; none: it has nothing for foca. Also returns the incarnation of
+    /// this node that the sender suspects.
     fn admit(&mut self, packet: &[u8]) -> Result<Option<Admitted>, (DropReason, String)> {
         let bare = |reason| (reason, String::new());
         let malformed = |_| bare(DropReason::Malformed);
         let (number, plain) = self.sealer.open(packet).map_err(bare)?;
         let mut rest = &*plain;
-        let hint = match rest.try_get_u8() {
-            Ok(0) => None,
-            Ok(1) => Some(rest.try_get_u16().map_err(|_| bare(DropReason::Malformed))?),
+        let short = |_| bare(DropReason::Malformed);
+        let (hint, refusal) = match rest.try_get_u8() {
+            Ok(0) => (None, None),
+            Ok(1) => (Some(rest.try_get_u16().map_err(short)?), None),
+            Ok(REFUSAL) => (None, Some(rest.try_get_u16().map_err(short)?)),
             _ => return Err(bare(DropReason::Malformed)),
         };
         let mut header = Wire.decode_header(&mut rest).map_err(malformed)?;
@@ -356,14 +358,32 @@ impl Swim {
             return if other_life { Err(bare(DropReason::Own)) } else { Ok(None) };
         }
         source.check_protocol().map_err(|detail| (DropReason::Incompatible, detail))?;
+        if self.is_old_news(&source, foca::State::Alive) {
+            return Ok(None);
+        }
         self.take_number(&source, number).map_err(bare)?;
+        if let Some(live) = refusal {
+            if header.dst == own {
+                self.refused(source.node, live);
+            }
+            return Ok(None);
+        }
         if header.dst.node == own.node && header.dst.epoch > own.epoch {
             self.outlive(header.dst.epoch);
         }
         self.probe.heard(source.node, &header.message);
-        let updates = self.updates(&header, rest, &own).ok_or_else(|| bare(DropReason::Malformed))?;
-        if header.dst.is_unknown() && header.message == Message::Announce {
+        let mut updates = self.updates(&header, rest, &own).ok_or_else(|| bare(DropReason::Malformed))?;
+        let is_announce = header.message == Message::Announce;
+        if header.dst.is_unknown() && is_announce {
             header.dst = own.clone();
+        }
+        // foca ignores packets for other nodes.
+        let is_for_us = header.dst == own || (is_announce && header.dst.node == own.node);
+        if is_for_us && !self.find_room(&source, &mut updates) {
+            if is_announce {
+                self.refuse(&source);
+            }
+            return Err(bare(DropReason::Full));
         }
         if self.effects.probing != Some(source.node) {
             self.heard_at = self.effects.now;
@@ -386,23 +406,8 @@ impl Swim {
         }
     }
 
-    /// Rejects replayed packets, and nodes beyond the bound.
-    fn take_number(&mut self, source: &Identity, number: u64) -> Result<(), DropReason> {
-        if !self.windows.contains_key(&source.node) && self.windows.len() >= MEMBERS_MAX {
-            return Err(DropReason::Full);
-        }
-        let now = self.effects.now;
-        let new = || Heard { window: Window::new(source.epoch), heard_at: now };
-        let heard = self.windows.entry(source.node).or_insert_with(new);
-        if !heard.window.take(source.epoch, number) {
-            return Err(DropReason::Replayed);
-        }
-        heard.heard_at = now;
-        Ok(())
-    }
-
-    /// Reads the member updates of a packet, without incompatible members, members beyond the bound and
-    /// earlier epochs of this node. `None`: the packet is malformed.
+    /// Reads the member updates of a packet, without incompatible members, forgotten ones and earlier epochs
+    /// of this node. `None`: the packet is malformed.
     fn updates(
         &self,
         header: &Header<Identity>,
@@ -416,18 +421,15 @@ impl Swim {
             return None;
         }
         let count = rest.try_get_u16().ok()?;
-        let mut room = MEMBERS_MAX.saturating_sub(self.known.len());
         let mut updates = vec![];
         for _ in 0..count {
             // Bounded by the packet's length.
             let update = Wire.decode_member(&mut rest).ok()?;
             let id = update.id();
-            let known = self.known.contains_key(&id.node);
-            if (id.node == own.node && id != own) || id.check_protocol().is_err() || (!known && room == 0) {
-                continue;
+            let is_useless = (id.node == own.node && id != own) || id.check_protocol().is_err();
+            if !is_useless && !self.is_old_news(id, update.state()) {
+                updates.push(update);
             }
-            room = room.saturating_sub(usize::from(!known));
-            updates.push(update);
         }
         rest.is_empty().then_some(updates)
     }
@@ -532,17 +534,6 @@ impl Swim {
         self.join_retries = self.join_retries.saturating_add(1);
     }
 
-    fn sweep(&mut self) {
-        let now = self.effects.now;
-        let old = |member: &&Member| {
-            !member.state.is_alive() && now.saturating_duration_since(member.since) >= self.forget_after
-        };
-        let old: Vec<_> = self.known.values().filter(old).map(|member| member.identity.node).collect();
-        for node in old {
-            let _ = self.forget(now, node);
-        }
-    }
-
     /// Turns foca's effects into outputs.
     fn settle(&mut self) {
         self.compare();
@@ -623,9 +614,6 @@ impl Swim {
             if before == Some(state) && !renewed {
                 continue;
             }
-            if before.is_none() && !state.is_alive() && self.forgotten.contains(identity) {
-                continue;
-            }
             if state == State::Suspect {
                 self.nudge_at.get_or_insert(now);
             }
@@ -642,6 +630,14 @@ struct Heard {
     heard_at: Instant,
 }
 
+/// Another node has no room for this one.
+struct Refusal {
+    by: Uuid,
+    /// The number of its live members.
+    live: usize,
+    at: Instant,
+}
+
 type Admitted = (Vec<u8>, Option<u16>);
 
 fn encode(header: &Header<Identity>, updates: &[foca::Member<Identity>]) -> Result<Vec<u8>, CodecError> {
@@ -654,8 +650,8 @@ fn encode(header: &Header<Identity>, updates: &[foca::Member<Identity>]) -> Resu
     Ok(data)
 }
 
-/// The number of forgotten incarnations that are remembered.
-const FORGOTTEN_MAX: usize = 64;
+/// The first byte of a packet that refuses a node; 0 and 1 begin those for foca.
+const REFUSAL: u8 = 2;
 /// Most addresses of discovery that are used.
 pub const SEEDS_MAX: usize = 64;
 /// Probe intervals without any packet before the fault counts as ours.

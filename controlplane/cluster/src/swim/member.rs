@@ -1,6 +1,7 @@
 //! A node as membership sees it.
 
 use crate::swim::identity::Identity;
+use base::ids::NODES_MAX;
 use base::labels;
 use std::net::SocketAddr;
 use std::time::Instant;
@@ -58,6 +59,8 @@ pub struct View {
     pub address: Option<SocketAddr>,
     /// Discovery has found this node and no other.
     pub is_only_seed: bool,
+    /// The cluster is full and refuses this node.
+    pub is_refused: bool,
 }
 
 impl View {
@@ -75,5 +78,5 @@ impl View {
     }
 }
 
-/// Most members, those that are down included.
-pub const MEMBERS_MAX: usize = 256;
+/// Most other nodes, including those that are down or have left.
+pub const MEMBERS_MAX: usize = NODES_MAX - 1;

@@ -8,8 +8,8 @@
 //! pause while the process is stalled; suspects are notified with the next packet; late pings are repeated
 //! over TCP; leaving is distinct from being down; seeds are asked until a member is found. Sans-IO.
 //!
-//! Invariants: packets are authenticated before they are parsed; members, timers and windows are bounded by
-//! [`MEMBERS_MAX`]; other nodes cannot change what this node knows of itself.
+//! Invariants: packets are authenticated before they are parsed; [`MEMBERS_MAX`] bounds the members, and with
+//! them timers and windows; other nodes cannot change what this node knows of itself.
 
 mod drop_reason;
 mod fallback;

@@ -1,6 +1,7 @@
 //! Seeded single-threaded simulation of clusters, with loss, delay, pauses, crashes and network splits.
 
 mod leaving;
+mod room;
 
 use super::*;
 use crate::swim::identity::{About, Identity};
@@ -197,7 +198,7 @@ impl World {
                 Some(Output::Fallback { node, packet }) => self.send_linked(index, from, node, packet),
                 Some(Output::Change(change)) => self.changes.push((self.now, index, change)),
                 Some(Output::Dropped { reason, detail, .. }) => self.dropped.push((index, reason, detail)),
-                Some(Output::Rejoined) => {}
+                Some(Output::Rejoined | Output::Displaced(_)) => {}
                 None => return,
             }
         }

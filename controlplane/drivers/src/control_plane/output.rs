@@ -33,6 +33,8 @@ pub enum NotReady {
     Joining(#[from] Waiting),
     #[error("the node has left the cluster")]
     Left,
+    #[error("the cluster is full and refuses this node")]
+    Refused,
     #[error("the node was away for too long and is fetching all objects again")]
     Refetching,
     #[error("loading the security files")]

@@ -4,6 +4,7 @@
 //! that comes back finds its lock held and lets it uplink instead of starting another.
 
 use crate::io::driver::{Handle, UplinkState};
+use crate::io::listeners::Listeners;
 use crate::io::placement;
 use crate::node::restart_policy::{End, RestartPolicy, Verdict};
 use rustix::process::{Pid, Signal, kill_process};
@@ -11,7 +12,6 @@ use std::ffi::OsString;
 use std::io;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::time::{Duration, Instant};
 use store::lock;
 use tokio::process::{Child, Command};
@@ -39,6 +39,7 @@ pub struct Supervisor {
     stop: watch::Receiver<Stop>,
     handle: Handle,
     policy: RestartPolicy,
+    listeners: Listeners,
 }
 
 /// Whether and how to stop.
@@ -66,7 +67,14 @@ impl Supervisor {
         stop: watch::Receiver<Stop>,
         handle: Handle,
     ) -> Self {
-        Self { command, uplink, stop, handle, policy: RestartPolicy::default() }
+        Self {
+            command,
+            uplink,
+            stop,
+            handle,
+            policy: RestartPolicy::default(),
+            listeners: Listeners::default(),
+        }
     }
 
     /// Keeps a data plane running until it is told to stop, then drains it.
@@ -85,7 +93,7 @@ impl Supervisor {
                 () = sleep_until(start_at.into()) => {}
                 () = stopped(&mut self.stop) => return SupervisorEnd::Stopped,
             }
-            let end = match self.command.start() {
+            let end = match self.command.start(&mut self.listeners) {
                 Ok(mut child) => match self.watch_child(&mut child).await {
                     Some(end) => end,
                     None => {
@@ -101,6 +109,9 @@ impl Supervisor {
             match self.policy.ended(Instant::now(), end) {
                 Verdict::StartAt(at) => start_at = at,
                 Verdict::GiveUp => return SupervisorEnd::GaveUp(end.status),
+            }
+            if start_at > Instant::now() + CLIENT_WAIT_MAX {
+                self.listeners.release();
             }
         }
     }
@@ -155,6 +166,7 @@ impl Supervisor {
 
     /// SIGTERM drains it; SIGKILL follows after a time limit.
     async fn drain_child(&mut self, mut child: Child) {
+        self.listeners.release();
         if let Some(pid) = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed())) {
             signal(pid, Signal::TERM);
         }
@@ -192,15 +204,15 @@ impl Supervisor {
 }
 
 impl DataCommand {
-    fn start(&self) -> io::Result<Child> {
-        let own = placement::allowed()?;
+    fn start(&self, listeners: &mut Listeners) -> io::Result<Child> {
+        let (own, input) = (placement::allowed()?, listeners.pass_on()?);
         // A child inherits the CPUs of the thread that starts it.
         placement::bind(&self.cpus)?;
         let child = Command::new(&self.program)
             // The service manager listens to the parent only.
             .env_remove("NOTIFY_SOCKET")
             .args(&self.arguments)
-            .stdin(Stdio::null())
+            .stdin(input)
             .process_group(0)
             .kill_on_drop(false)
             .spawn();
@@ -247,6 +259,8 @@ pub async fn hurried(stop: &mut watch::Receiver<Stop>) {
     let _ = stop.wait_for(|stop| *stop >= Stop::Now).await;
 }
 
+/// If the next start is further away, clients are refused, so that they try another node.
+const CLIENT_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How often the lock of a data plane that is not our child is looked at.
 const LOCK_POLL: Duration = Duration::from_millis(100);
 /// The same while it drains.

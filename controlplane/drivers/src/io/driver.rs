@@ -410,7 +410,10 @@ impl Driver {
         match event {
             // A node that has left the cluster serves by itself.
             ClusterEvent::Members(members) if members.left => cluster.members(now, &[]),
-            ClusterEvent::Members(members) => cluster.members(now, &members.members),
+            ClusterEvent::Members(members) => {
+                cluster.set_refused(members.is_refused);
+                cluster.members(now, &members.members);
+            }
             ClusterEvent::Peer(LinkEvent::Up { node, .. }) => cluster.peer_up(now, node),
             ClusterEvent::Peer(LinkEvent::Down { node, .. }) => cluster.peer_down(now, node),
             ClusterEvent::Peer(LinkEvent::Detour { .. }) => {}

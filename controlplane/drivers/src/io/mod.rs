@@ -13,6 +13,7 @@ pub mod front;
 pub mod inbox;
 pub mod issuers;
 pub mod links;
+mod listeners;
 mod log;
 pub mod membership;
 pub mod memfd;

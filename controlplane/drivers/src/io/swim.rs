@@ -3,7 +3,7 @@
 use crate::io::links::{Links, Members, SwimPacket};
 use crate::io::ports;
 use crate::io::timer::sleep_until;
-use base::ids::NodeId;
+use base::ids::{NODES_MAX, NodeId};
 use base::log_limiter::{LOG_INTERVAL, LogLimiter};
 use bytes::Bytes;
 use cluster::discovery::DiscoveryCounts;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, oneshot, watch};
-use tracing::{debug, info, warn};
+use tracing::{debug, error, info, warn};
 use uuid::Uuid;
 
 /// Access to membership for other tasks. Calls return none once it has ended.
@@ -217,6 +217,10 @@ impl Task {
                     self.has_changes = true;
                     warn!("the cluster took this node for dead; it joins again");
                 }
+                Output::Displaced(Member { identity: Identity { node, address, .. }, state, .. }) => {
+                    self.has_changes = true;
+                    info!(%node, %address, state = state.name(), "a new node takes the place of this member");
+                }
             }
         }
         self.publish();
@@ -225,14 +229,22 @@ impl Task {
     fn publish(&mut self) {
         // Leaving, and members that are forgotten, cause no output.
         let view = Arc::clone(&self.ports.members.borrow());
-        let is_only_seed = self.swim.is_only_seed();
-        let is_outdated = (view.members.len(), view.left, view.is_only_seed)
-            != (self.swim.members().count(), self.swim.has_left(), is_only_seed);
+        let (is_only_seed, is_refused) = (self.swim.is_only_seed(), self.swim.is_refused());
+        if is_refused && !view.is_refused {
+            error!(
+                nodes_max = NODES_MAX,
+                "the cluster is full and refuses this node, which keeps asking; stop another node, or forget \
+                 nodes that are down for good"
+            );
+        }
+        let is_outdated = (view.members.len(), view.left, view.is_only_seed, view.is_refused)
+            != (self.swim.members().count(), self.swim.has_left(), is_only_seed, is_refused);
         if std::mem::take(&mut self.has_changes) || is_outdated {
             let members = self.swim.members().cloned().collect();
             let (left, epoch) = (self.swim.has_left(), self.swim.identity().epoch);
             let address = Some(self.swim.identity().address);
-            self.ports.members.send_replace(Arc::new(View { members, left, epoch, address, is_only_seed }));
+            let view = View { members, left, epoch, address, is_only_seed, is_refused };
+            self.ports.members.send_replace(Arc::new(view));
         }
     }
 }

@@ -23,7 +23,8 @@ use model::config::{Config, RealmConfig};
 use model::snapshot::Source;
 pub use model::uplink::UplinkId;
 use model::uplink::{
-    Down, LINK_PROTOCOL, LINK_PROTOCOL_MIN, Peer, RouteChange, UPGRADE_ADVICE, Up, agreed_protocol,
+    Down, LINK_PROTOCOL, LINK_PROTOCOL_MIN, Peer, RESTART_UPLINK, RouteChange, UPGRADE_ADVICE, Up,
+    agreed_protocol,
 };
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -294,13 +295,15 @@ impl LocalNode {
     /// Drains the data plane. False: none is linked.
     pub fn drain(&mut self) -> bool {
         self.draining = true;
-        self.replace_data_plane().is_some()
+        let frame = self.uplink().map(|uplink| Output::Send { uplink, frame: Down::Drain });
+        frame.map(|frame| self.outputs.push_back(frame)).is_some()
     }
 
     /// Drains the data plane so that another one replaces it. Returns its epoch; none: none is linked.
     pub fn replace_data_plane(&mut self) -> Option<BootEpoch> {
         let data = self.data_plane.as_ref()?;
-        self.outputs.push_back(Output::Send { uplink: data.uplink, frame: Down::Drain });
+        let frame = if data.protocol >= RESTART_UPLINK { Down::Restart } else { Down::Drain };
+        self.outputs.push_back(Output::Send { uplink: data.uplink, frame });
         Some(data.epoch)
     }
 

@@ -51,6 +51,11 @@ procedures! {
 
     Ping() -> &'static str = procedure("ping", Read);
     ClusterMembers() -> Vec<Member> = procedure("cluster.members", ReadAll);
+    ClusterRebalance() {
+        rate: Option<u64> = "Sessions to end each second: 100 by default; 0 only counts them",
+        keep: Option<u64> = "No node is left with fewer sessions; pass `keep` of the first step",
+    } -> Rebalancing = procedure("cluster.rebalance", Operator(First(0)))
+        .route(Cluster, "POST /cluster/rebalance", "Move clients from full nodes, for one step");
     ConsensusTransfer() { node: Option<String> as Option<String> } -> Consensus
         = procedure("consensus.transfer", Operator(First(0)))
         .route(Cluster, "POST /consensus/transfer", "Change the leader");

@@ -162,3 +162,24 @@ json_types! {
     struct RaftMember { node: String, role: ConsensusRole, linked: bool, lag: Option<u64> }
     struct NodeRole { consensus_role: ConsensusRole, consensus_lag: Option<u64> }
 }
+
+json_types! {
+    [derive(Default, Serialize, Deserialize), serde(default), schemars(!default)]
+
+    struct Rebalancing {
+        /// The nodes differ by at most a twentieth of their mean, or none is above the rounded-up mean.
+        even: bool,
+        /// Nodes with more sessions send some away.
+        keep: u64,
+        /// How long this step takes.
+        step_ms: u64,
+        nodes: Vec<NodeSessions>,
+    }
+    struct NodeSessions {
+        /// Names the node, as in `/cluster`.
+        data_epoch: String,
+        sessions: u64,
+        /// The sessions that it ends in this step.
+        leaving: u64,
+    }
+}

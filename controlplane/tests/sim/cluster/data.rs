@@ -244,7 +244,7 @@ impl Data {
                 }
                 Ok(vec![])
             }
-            Down::Drain | Down::Refuse { .. } => Err("nobody drains or refuses here".into()),
+            Down::Drain | Down::Restart | Down::Refuse { .. } => Err("nobody drains or refuses here".into()),
             Down::Stored { .. } => Err("nobody asked what is stored".into()),
             Down::Security { .. } => {
                 if let Some(ToData::Security(change)) = self.decoder.down(frame).map_err(|error| error.0)? {

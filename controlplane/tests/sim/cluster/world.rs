@@ -431,7 +431,7 @@ impl World {
                         self.network.frame(now, &mut self.rng, (at, to), (Channel::Swim, packet.into()));
                     }
                 }
-                swim::Output::Change(_) => changed = true,
+                swim::Output::Change(_) | swim::Output::Displaced(_) => changed = true,
                 swim::Output::Dropped { .. } | swim::Output::Rejoined => {}
             }
         }

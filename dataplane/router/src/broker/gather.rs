@@ -5,7 +5,7 @@
 
 use crate::broker::{Broker, Table, Topic};
 use crate::context::{Clients, Context};
-use crate::values::delivery::{Delivery, Receiver, Run, Wanted};
+use crate::values::delivery::{Delivery, Receiver, Run, Short, Wanted};
 use crate::values::{Event, Published, RealmIndex};
 use identity::Slot;
 use model::metrics::Counter;
@@ -26,7 +26,9 @@ pub(super) struct Gathered {
     may_overlap: bool,
     /// Receivers of events.
     others: Vec<Slot>,
-    topic: String,
+    pub topic: String,
+    /// The topics of a series.
+    pub names: String,
 }
 
 impl Filtered {
@@ -91,13 +93,22 @@ impl Gathered {
     /// Sends messages to the gathered receivers. `retained`: they have just subscribed.
     #[inline(always)]
     pub fn send(&mut self, cx: &mut Context<impl Clients>, run: &Run<'_>, retained: bool) {
+        self.hand_over(|receivers| cx.clients.messages(&mut cx.env, run, receivers, retained));
+    }
+
+    pub fn send_series(&mut self, cx: &mut Context<impl Clients>, series: &[Short<'_>]) {
+        self.hand_over(|receivers| cx.clients.series(&mut cx.env, series, receivers));
+    }
+
+    #[inline(always)]
+    fn hand_over(&mut self, take: impl FnOnce(&[Receiver])) {
         if self.receivers.is_empty() {
             return;
         }
         if self.may_overlap {
             self.receivers.sort_unstable_by_key(|receiver| receiver.slot);
         }
-        cx.clients.messages(&mut cx.env, run, &self.receivers, retained);
+        take(&self.receivers);
         self.receivers.clear();
     }
 

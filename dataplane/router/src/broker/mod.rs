@@ -15,8 +15,9 @@ pub mod rechecks;
 mod replay;
 pub mod retained;
 mod routing;
+pub(crate) mod series;
 pub mod shared;
-pub(crate) mod storing;
+mod storing;
 pub mod subscribe;
 
 use crate::context::About;

@@ -15,15 +15,15 @@ use crate::env::text::shorten;
 use crate::error::RouterError;
 use crate::mesh::Item;
 use crate::routes::resolve::Resolved;
-use crate::values::delivery::{Qos, Run};
+use crate::values::delivery::{Qos, Run, Short};
 use crate::values::extra::{Extra, with_delivery};
-use crate::values::{Event, Publication, Published, RealmIndex};
+use crate::values::{Event, Events, Publication, Published, RealmIndex};
 use base::ids::{Match, ShardSet};
 use codec::wamp::{OwnedValue, Payload, Plain, Serializer};
 use identity::Slot;
 use model::metrics::Counter;
 
-/// The topic and the options that all messages of a batch have in common.
+/// The options of a batch, and the topic of its first message.
 #[derive(Clone, Copy)]
 pub struct Publish<'a> {
     /// [`Slot::NONE`] if the session has ended.
@@ -42,9 +42,12 @@ pub struct Publish<'a> {
 
 /// One message or more, in the form in which they were received.
 pub enum Batch<'a, 'b> {
-    /// The broker replaces their ids with publication ids.
-    Events(Serializer, &'b mut [Plain<'a>]),
+    Event(Serializer, Payload<'a>),
+    /// A series, with the route of each event. The broker replaces their ids with publication ids.
+    Events(Serializer, &'b mut [Plain<'a>], &'b [u32]),
     Messages(&'b Run<'a>),
+    /// With the route of each message.
+    Series(&'b [Short<'a>], &'b [u32]),
 }
 
 /// The source of a forwarded publication.
@@ -76,11 +79,11 @@ impl<'a> Publish<'a> {
     #[inline(always)]
     fn is_plain(&self, route: &Resolved) -> bool {
         let has_options = !self.extra.is_empty() || self.request.is_some() || self.retain.is_some();
-        !has_options && !route.needs_stamp && !route.has_history && route.groups.is_empty()
+        !has_options && route.is_plain()
     }
 
     #[inline(always)]
-    fn except(&self) -> Slot {
+    pub(super) fn except(&self) -> Slot {
         if self.exclude_me { self.publisher } else { Slot::NONE }
     }
 }
@@ -91,7 +94,8 @@ impl Broker {
     #[inline(always)]
     pub fn publish(&mut self, cx: &mut Context<impl Clients>, publish: &Publish<'_>, batch: Batch<'_, '_>) {
         let count = match &batch {
-            Batch::Events(_, events) => events.len(),
+            Batch::Event(..) => 1,
+            Batch::Events(.., routes) | Batch::Series(_, routes) => routes.len(),
             Batch::Messages(run) => run.payloads.len(),
         } as u64;
         let route = cx.routes.cache.at(publish.route);
@@ -102,17 +106,13 @@ impl Broker {
         }
         let is_local = route.shards.is_empty() && route.nodes.is_empty();
         match batch {
-            Batch::Events(from, events) => {
-                events.iter_mut().for_each(|event| event.id = cx.env.global_id());
-                let is_delivered = count > 1 && self.deliver_events(cx, publish, from, events);
-                if is_delivered && is_local {
-                    return;
-                }
-                for &Plain { id, payload } in &*events {
-                    let published = Published::new(publish.topic, id, publish.extra, from, payload);
-                    self.publish_one(cx, publish, published, is_delivered);
-                }
+            Batch::Event(from, payload) => {
+                let published =
+                    Published::new(publish.topic, cx.env.global_id(), publish.extra, from, payload);
+                self.publish_one(cx, publish, published, false);
             }
+            Batch::Events(from, events, routes) => self.publish_events(cx, publish, (from, events), routes),
+            Batch::Series(series, routes) => self.publish_series(cx, publish, series, routes),
             Batch::Messages(run) => {
                 let is_delivered = self.deliver_messages(cx, publish, run);
                 if !is_delivered || !is_local {
@@ -120,28 +120,6 @@ impl Broker {
                 }
             }
         }
-    }
-
-    /// Delivers plain events together if they match one exact subscription whose subscribers need no check.
-    /// With two subscriptions, a session must get each event for both before the next.
-    fn deliver_events(
-        &mut self,
-        cx: &mut Context<impl Clients>,
-        publish: &Publish<'_>,
-        from: Serializer,
-        events: &[Plain<'_>],
-    ) -> bool {
-        let route = cx.routes.cache.at(publish.route);
-        if let [index] = route.topics[..]
-            && let Some(topic) = self.table.topics.get(index as usize).filter(|_| publish.is_plain(route))
-            && topic.policy == Match::Exact
-            && topic.filtered.is_none()
-            && topic.takes_all(&cx.routes)
-        {
-            cx.clients.events(&mut cx.env, (topic.id, from), events, &topic.subscribers, publish.except());
-            return true;
-        }
-        route.topics.is_empty() && publish.is_plain(route)
     }
 
     /// Delivers plain messages together if all local subscribers take messages and need no check.
@@ -156,25 +134,31 @@ impl Broker {
         let is_deposited = route.has_persistent
             && (run.delivery.qos != Qos::Zero
                 || cx.env.lines.follows_deposits(publish.publisher, publish.topic));
+        let is_gathered = !is_deposited && self.gather_all(cx, publish);
+        self.gathered.send(cx, run, false);
+        is_gathered
+    }
+
+    /// Gathers the local subscribers of a plain publication, if all take messages and need no check.
+    #[inline(always)]
+    pub(super) fn gather_all(&mut self, cx: &Context<impl Clients>, publish: &Publish<'_>) -> bool {
+        let route = cx.routes.cache.at(publish.route);
         let takes_run = |index: &u32| {
-            self.table
-                .topics
-                .get(*index as usize)
-                .is_some_and(|it| it.takes_messages() && it.takes_all(&cx.routes))
+            let topic = self.table.topics.get(*index as usize);
+            topic.is_some_and(|it| it.takes_messages() && it.takes_all(&cx.routes))
         };
-        if is_deposited || !publish.is_plain(route) || !route.topics.iter().all(takes_run) {
+        if !publish.is_plain(route) || !route.topics.iter().all(takes_run) {
             return false;
         }
         for index in &route.topics {
             self.gathered.add_all(&self.table.topics[*index as usize], publish.except());
         }
-        self.gathered.send(cx, run, false);
         true
     }
 
     /// Turns messages into events, the form in which they are stored, forwarded and sent to WAMP clients.
     #[inline(never)]
-    fn publish_as_events(
+    pub(super) fn publish_as_events(
         &mut self,
         cx: &mut Context<impl Clients>,
         publish: &Publish<'_>,
@@ -199,7 +183,7 @@ impl Broker {
 
     /// Takes one message through the stages. `is_delivered`: it is plain, and local subscribers have it.
     #[inline(always)]
-    fn publish_one(
+    pub(super) fn publish_one(
         &mut self,
         cx: &mut Context<impl Clients>,
         publish: &Publish<'_>,
@@ -263,14 +247,8 @@ impl Broker {
         guess: &mut u32,
     ) {
         let Some(at) = cx.routes.any_topic(&mut cx.env, realm, published.topic, guess) else { return };
-        let shards = if sender == Sender::Node { cx.routes.cache.at(at).shards } else { ShardSet::EMPTY };
         self.deliver(cx, at, published, Slot::NONE);
-        Remote { realm, shards, nodes: NodeSet::EMPTY, subscription: 0 }.forward(
-            cx,
-            Slot::NONE,
-            published,
-            false,
-        );
+        Remote::onward(sender, realm, cx.routes.cache.at(at)).forward(cx, Slot::NONE, published, false);
     }
 
     /// Publishes an event of the router over the lanes of the session in `slot`. `extra` names the receivers.
@@ -404,16 +382,17 @@ impl Broker {
     ) {
         let mut topics = Vec::new();
         cx.routes.realms[realm].topics.for_each_match(uri, |_, _, index| topics.push(*index));
-        let plain = Plain { id: cx.env.global_id(), payload: Payload { args: Some(args), kwargs: None } };
+        let payload = Payload { args: Some(args), kwargs: None };
+        let events = &[Plain { id: cx.env.global_id(), uri, payload }];
         for index in topics {
             let topic = &self.table.topics[index as usize];
-            let named = (topic.policy != Match::Exact).then_some(uri);
-            let event = Event { topic: named, ..Event::plain((topic.id, Serializer::Json), &plain) };
+            let (subscription, is_pattern) = (topic.id, topic.policy != Match::Exact);
+            let events = Events { subscription, is_pattern, from: Serializer::Json, events };
             let is_own =
                 self.table.subscribers.get(slot).is_some_and(|own| own.subscriptions.contains_key(&topic.id));
             if is_own && self.table.wanted(slot, index).is_none() && self.table.may_get(cx, slot, index, uri)
             {
-                cx.clients.event(&mut cx.env, &event, &[slot], Slot::NONE);
+                events.each().for_each(|event| cx.clients.event(&mut cx.env, &event, &[slot], Slot::NONE));
             }
         }
     }
@@ -424,13 +403,25 @@ pub(super) struct Remote {
     realm: RealmIndex,
     shards: ShardSet,
     pub nodes: NodeSet,
-    subscription: u64,
+    pub subscription: u64,
 }
 
 impl Remote {
     #[inline(always)]
     pub fn of(realm: RealmIndex, resolved: &Resolved) -> Self {
         Self { realm, shards: resolved.shards, nodes: resolved.nodes, subscription: resolved.subscription }
+    }
+
+    /// Those to which a forwarded publication is passed on.
+    #[inline(always)]
+    pub fn onward(sender: Sender, realm: RealmIndex, resolved: &Resolved) -> Self {
+        let shards = if sender == Sender::Node { resolved.shards } else { ShardSet::EMPTY };
+        Self { realm, shards, nodes: NodeSet::EMPTY, subscription: 0 }
+    }
+
+    #[inline(always)]
+    pub fn is_empty(&self) -> bool {
+        self.shards.is_empty() && self.nodes.is_empty()
     }
 
     /// Sends each of them a publication. Returns the nodes that took it, and one that refused it.

@@ -263,6 +263,10 @@ impl Dealer {
         self.parties.get(slot).is_some_and(|party| !party.calls.is_empty())
     }
 
+    pub fn has_registrations(&self, slot: Slot) -> bool {
+        self.parties.get(slot).is_some_and(|party| !party.registrations.is_empty())
+    }
+
     pub fn is_callee(&self, slot: Slot, registration: u64) -> bool {
         self.parties.get(slot).is_some_and(|party| party.registrations.contains_key(&registration))
     }

@@ -4,7 +4,8 @@ pub(crate) mod claims;
 pub(crate) mod control;
 pub mod nodes;
 mod provisional;
-pub(crate) mod shards;
+pub(crate) mod series;
+mod shards;
 
 use crate::broker::Broker;
 use crate::context::{Clients, Context};

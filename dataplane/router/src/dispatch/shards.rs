@@ -99,6 +99,7 @@ impl<C: Clients> Router<C> {
             Item::Hold { .. }
             | Item::Ask { .. }
             | Item::Tell { .. }
+            | Item::ClientId { .. }
             | Item::ClientIds { .. }
             | Item::ToHolder { .. }
             | Item::ToTunnel { .. }

@@ -14,7 +14,7 @@ use crate::rights::RealmRights;
 use crate::values::options::RegisterOptions;
 use crate::values::{Abilities, Answer, Answering, Calling, Event, RealmIndex};
 use base::ids::{BootEpoch, Match, RealmId, ShardId};
-use codec::wamp::{Payload, Plain, Serializer};
+use codec::wamp::{Payload, Serializer};
 use identity::{Identity, Slot};
 use model::config::Config;
 use model::security::{Coverage, Permission};
@@ -122,7 +122,7 @@ fn events_reach_subscribers_of_another_front_end() {
         broker.subscribe(&mut cx, Slot(slot), 1, &wanted);
     }
     let route = cx.routes.topic(&mut cx.env, realm, "a.b").expect("a valid topic");
-    let batch = Batch::Events(Serializer::Json, &mut [Plain { id: 2, payload: payload("hello") }]);
+    let batch = Batch::Event(Serializer::Json, payload("hello"));
     broker.publish(&mut cx, &Publish::new(Slot(0), realm, "a.b", route), batch);
     assert_eq!(cx.clients.0, ["Slot(0): done 1", "Slot(1): done 1", "Slot(1): event hello"]);
 }

@@ -67,6 +67,8 @@ pub struct ShardEnv {
     pub partial_bytes: usize,
     /// The shard refuses new connections and ends its sessions.
     pub draining: bool,
+    /// A drain with a pause or a pace has begun. `draining` is its last stage.
+    pub is_stopping: bool,
     start: Instant,
     /// Shards read no clock: this is one reading of the time since 1970-01-01 UTC, and when it was taken.
     clock: (Duration, Instant),
@@ -95,6 +97,7 @@ impl ShardEnv {
             crowded: Vec::new(),
             partial_bytes: 0,
             draining: false,
+            is_stopping: false,
             start: now,
             clock: (Duration::ZERO, now),
             last_token: 0,

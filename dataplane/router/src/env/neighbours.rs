@@ -5,8 +5,9 @@ use base::ids::{ShardId, ShardSet};
 
 /// Most bytes that wait in front of a full queue before the connections that send to it are paused.
 const BACKLOG_BYTES_MAX: usize = 1 << 20;
-/// Maximum number of empty batches kept for reuse.
+/// Empty batches that are kept for reuse as they are. With more shards, a small one is kept for each.
 const SPARE_BATCHES_MAX: usize = 16;
+const SMALL_SPARE_BYTES: usize = 32 << 10;
 
 /// The bytes at which the queue to another shard is full, given a shard's share of `memory.max`.
 ///
@@ -23,6 +24,7 @@ pub struct Neighbours {
     out: Vec<Box<Batch>>,
     #[expect(clippy::vec_box, reason = "batches travel between shards as boxes")]
     spare: Vec<Box<Batch>>,
+    surplus: Option<Box<Batch>>,
     /// Shards with a batch to send.
     pub ready: ShardSet,
     /// Shards whose mesh queue is full.
@@ -56,13 +58,28 @@ impl Neighbours {
         std::mem::replace(&mut self.out[to.index()], empty)
     }
 
-    /// Returns a batch for reuse.
+    /// Keeps a batch for reuse. One that is not needed waits for [`Neighbours::take_surplus`].
     #[inline]
     pub fn keep(&mut self, mut batch: Box<Batch>) {
+        batch.clear();
         if self.spare.len() < SPARE_BATCHES_MAX {
-            batch.clear();
             self.spare.push(batch);
+        } else if self.spare.len() < self.out.len() {
+            batch.shrink_to(SMALL_SPARE_BYTES);
+            self.spare.push(batch);
+        } else {
+            self.surplus = Some(batch);
         }
+    }
+
+    #[inline]
+    pub fn take_surplus(&mut self) -> Option<Box<Batch>> {
+        self.surplus.take()
+    }
+
+    #[inline]
+    pub fn has_spare(&self) -> bool {
+        !self.spare.is_empty()
     }
 
     /// Whether one of these shards has a full queue and too large a batch waiting.

@@ -15,6 +15,18 @@ pub enum CancelMode {
     KillNoWait = 2,
 }
 
+/// Between a shard and the home shard of an MQTT client id.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Lookup {
+    /// A connection of the sender holds the id from now on. It is answered like `Ask`.
+    Enter,
+    Ask,
+    Leave,
+    Answer {
+        is_in_use: bool,
+    },
+}
+
 impl CancelMode {
     pub const fn name(self) -> &'static str {
         match self {

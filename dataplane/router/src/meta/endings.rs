@@ -3,6 +3,7 @@
 use crate::values::RealmIndex;
 use base::ids::ShardId;
 use model::metrics::Counter;
+use std::time::Duration;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SessionFilter {
@@ -32,4 +33,12 @@ pub struct Ending {
     pub limit: usize,
     /// The shard that waits for the answer, and its query token.
     pub asker: Option<(ShardId, u64)>,
+}
+
+/// A request to send some clients to other nodes.
+#[derive(Clone, Copy, Debug)]
+pub struct Shed {
+    pub count: u64,
+    /// The time from one to the next.
+    pub interval: Duration,
 }

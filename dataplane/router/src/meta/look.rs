@@ -85,6 +85,8 @@ impl Meta {
                 Some((Subject::Sessions | Subject::Routes, _)) => {}
                 Some((Subject::Refusals, survey)) => part = survey.refusals(router),
                 Some((Subject::Shards, survey)) => part = survey.shard(router),
+                Some((Subject::Nodes, survey)) => part = survey.node(router),
+                Some((Subject::Shed, survey)) => self.shed = survey.shed(router).or(self.shed),
                 Some((Subject::Trace, _)) => part = self.traces.page(router, realm, query),
                 Some((Subject::TraceStart, _)) => part = self.traces.start(router, realm, query),
             },

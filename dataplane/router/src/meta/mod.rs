@@ -35,6 +35,8 @@ pub struct Meta {
     /// Searches that continue in later turns, in the order of their next slices.
     pub searches: VecDeque<Search>,
     pub endings: Vec<Ending>,
+    /// An operator's request that the shard has not begun yet.
+    pub shed: Option<endings::Shed>,
     pub traces: Traces,
 }
 

@@ -6,6 +6,7 @@
 
 use crate::dispatch::Router;
 use crate::error::{Refused, RouterError, refuse};
+use crate::meta::endings::Shed;
 use crate::meta::procedures::Arguments;
 use crate::meta::query::{IDS_MAX, Op, Part, Query, text};
 use crate::meta::tables::LocalRoute;
@@ -17,6 +18,7 @@ use codec::wamp::OwnedValue;
 use identity::Slot;
 use model::metrics::Counter;
 use model::security::folded;
+use std::time::Duration;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Subject {
@@ -27,6 +29,11 @@ pub enum Subject {
     /// The latest first.
     Refusals,
     Shards,
+    /// The sessions of each node, by the epoch of its data plane.
+    Nodes,
+    /// The node that is searched for ends [`Query::id`] sessions within [`Query::session`] milliseconds. Its
+    /// shards take turns, beginning with number [`Query::after`].
+    Shed,
     /// The trace of [`Query::session`]: a row with its state, then its messages, the latest first.
     Trace,
     /// Starts that trace, for [`Query::id`] seconds.
@@ -54,9 +61,10 @@ pub(super) fn question(subject: &str, given: &Arguments) -> Result<Query, Refuse
         kind: if is_procedure { RouteKind::Procedure } else { RouteKind::Topic },
         id: match subject {
             "trace_start" => number("seconds")?.unwrap_or(SECONDS_MAX),
+            "shed" => number("count")?.unwrap_or(0),
             _ => registration.or(subscription).unwrap_or(0),
         },
-        session: number("session")?.unwrap_or(0),
+        session: number(if subject == "shed" { "within_ms" } else { "session" })?.unwrap_or(0),
         after: cursor.parse().unwrap_or(0),
         limit: match subject {
             "shards" => IDS_MAX,
@@ -82,6 +90,8 @@ impl<'a> Survey<'a> {
             "registrations" | "subscriptions" => Subject::Routes,
             "refusals" => Subject::Refusals,
             "shards" => Subject::Shards,
+            "nodes" => Subject::Nodes,
+            "shed" => Subject::Shed,
             "trace" => Subject::Trace,
             "trace_start" => Subject::TraceStart,
             _ => return None,
@@ -91,7 +101,7 @@ impl<'a> Survey<'a> {
 
     /// Whether the answer is the same in every realm.
     pub(crate) const fn spans_realms(self) -> bool {
-        matches!(self.subject, Subject::Refusals | Subject::Shards)
+        matches!(self.subject, Subject::Refusals | Subject::Shards | Subject::Nodes | Subject::Shed)
     }
 
     /// Whether the search is a part of a user's name, in any case.
@@ -186,7 +196,7 @@ impl<'a> Survey<'a> {
         let row = OwnedValue::dict([
             ("node", node(router)),
             ("sessions", router.cx.clients.count().into()),
-            ("draining", env.draining.into()),
+            ("draining", (env.draining || env.is_stopping).into()),
             ("busy_us", env.metrics.get(Counter::BusyMicros).into()),
             ("idle_us", env.metrics.get(Counter::IdleMicros).into()),
             ("received", env.metrics.get(Counter::MessagesReceived).into()),
@@ -195,6 +205,27 @@ impl<'a> Survey<'a> {
         ]);
         self.offer(shard_key(router), row, &mut part);
         part
+    }
+
+    /// The rows of a node's shards add up.
+    pub fn node(self, router: &Router<impl SessionTable>) -> Part {
+        let (mut part, cx) = (Part::default(), &router.cx);
+        let row = [
+            ("holders", OwnedValue::from(cx.clients.count())),
+            ("draining", (cx.env.draining || cx.env.is_stopping).into()),
+        ];
+        self.offer(epoch(router), OwnedValue::dict(row), &mut part);
+        part
+    }
+
+    /// This shard's part of the request, if it has one.
+    pub fn shed(self, router: &Router<impl SessionTable>) -> Option<Shed> {
+        let (env, &Query { id: total, session: within_ms, after: first, .. }) = (&router.cx.env, self.query);
+        let shards = env.config.shards as u64;
+        let place = (u64::from(env.me.0) + first % shards) % shards;
+        let count = u32::try_from(total / shards + u64::from(place < total % shards)).ok()?;
+        let interval = Duration::from_millis(within_ms.min(SHED_MS_MAX)).checked_div(count)?;
+        (self.search == epoch(router)).then_some(Shed { count: count.into(), interval })
     }
 
     fn may_be_address(self) -> bool {
@@ -210,7 +241,11 @@ impl<'a> Survey<'a> {
 
 /// Rows name their node by the epoch of its data plane, which `/cluster` shows.
 fn node(router: &Router<impl SessionTable>) -> OwnedValue {
-    format!("{:016x}", router.cx.env.config.epoch.0).into()
+    epoch(router).into()
+}
+
+fn epoch(router: &Router<impl SessionTable>) -> String {
+    format!("{:016x}", router.cx.env.config.epoch.0)
 }
 
 fn shard_key(router: &Router<impl SessionTable>) -> String {
@@ -219,3 +254,4 @@ fn shard_key(router: &Router<impl SessionTable>) -> String {
 
 /// Limit on the rows of a page. So many of the longest fit a packed part.
 pub(super) const ROWS_MAX: u64 = 50;
+const SHED_MS_MAX: u64 = 60_000;

@@ -5,6 +5,7 @@ use crate::mesh::{LaneName, RouteSource};
 use crate::relay::frames::Guess;
 use crate::relay::open::Routes;
 use crate::relay::tls::Tls;
+use bytes::Bytes;
 use identity::Origin;
 use model::noise::Handshake;
 use std::time::Instant;
@@ -51,6 +52,8 @@ pub(super) struct Circuit {
     pub paused: bool,
     /// Bytes that the driver is sending.
     pub sending_bytes: usize,
+    /// The shared frames among those.
+    pub sending_shared: Vec<Bytes>,
     /// Length of `input` as counted in the shard's total.
     pub partial_bytes: usize,
     /// Events in `out`.
@@ -94,6 +97,7 @@ impl Circuit {
             sending: false,
             paused: false,
             sending_bytes: 0,
+            sending_shared: Vec::new(),
             partial_bytes: 0,
             events_queued: 0,
             events_sent: 0,

@@ -59,7 +59,7 @@ impl Relay {
         for node in nodes.iter() {
             let at = self.lane_of(node, slot.0);
             let outcome = match &shared {
-                Some(frame) => self.lane_share(env, at, frame, 1),
+                Some(frame) => self.lane_share(env, at, frame, nodes.len()),
                 None => self.lane_send(env, at, scratch.len(), 1, |out| out.extend_from_slice(&scratch)),
             };
             if count_outcome(env, outcome) {

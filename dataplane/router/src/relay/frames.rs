@@ -62,7 +62,8 @@ impl Guess {
 }
 
 impl Frames {
-    /// Splits received bytes into frames and calls `handle` for each.
+    /// Splits received bytes into frames and calls `handle` for each, with the bytes behind it. It may take
+    /// further frames from these.
     ///
     /// # Errors
     /// The circuit must be closed.
@@ -70,7 +71,7 @@ impl Frames {
     pub fn each(
         &mut self,
         mut bytes: &[u8],
-        mut handle: impl FnMut(&mut Self, &[u8]) -> Result<(), BadFrame>,
+        mut handle: impl for<'a> FnMut(&mut Self, &'a [u8], &mut &'a [u8]) -> Result<(), BadFrame>,
     ) -> Result<(), BadFrame> {
         if !self.input.is_empty() {
             // First complete the frame whose beginning was received earlier.
@@ -87,22 +88,27 @@ impl Frames {
                 }
             }
             let frame = std::mem::take(&mut self.input);
-            handle(self, &frame[LENGTH_BYTES..])?;
+            handle(self, &frame[LENGTH_BYTES..], &mut &[][..])?;
             if frame.capacity() <= INPUT_KEEP_BYTES_MAX {
                 self.input = frame;
                 self.input.clear();
             }
         }
-        while let Some(length) = frame_bytes(bytes)?
-            && bytes.len() >= LENGTH_BYTES + length
-        {
-            let (frame, rest) = bytes.split_at(LENGTH_BYTES + length);
+        while let Some((frame, rest)) = split_frame(bytes)? {
             bytes = rest;
-            handle(self, &frame[LENGTH_BYTES..])?;
+            handle(self, frame, &mut bytes)?;
         }
         self.input.extend_from_slice(bytes);
         Ok(())
     }
+}
+
+type Halves<'a> = (&'a [u8], &'a [u8]);
+
+/// The first frame without its length, if it is complete, and the bytes behind it.
+#[inline(always)]
+pub(crate) fn split_frame(bytes: &[u8]) -> Result<Option<Halves<'_>>, FrameError> {
+    Ok(frame_bytes(bytes)?.and_then(|length| bytes[LENGTH_BYTES..].split_at_checked(length)))
 }
 
 impl Relay {
@@ -146,7 +152,7 @@ impl Relay {
         }
         if circuit.queued_bytes() > queue_max {
             env.metrics.count(Counter::RelaySlow);
-            self.queued_bytes -= circuit.out.clear(&mut env.pool);
+            self.queued_bytes -= self.shared.clear(&mut circuit.out, &mut env.pool);
             return self.close(slot, env.now);
         }
         env.metrics.count(Counter::RelayFramesSent);

@@ -234,7 +234,7 @@ impl Relay {
     /// Drops queued frames, and fails the calls that wait for an answer.
     fn lane_fail(&mut self, env: &mut ShardEnv, at: usize, error: RouterError, text: &'static str) {
         let Some(lane) = self.lanes[at].as_mut() else { return };
-        self.queued_bytes -= lane.held.clear(&mut env.pool);
+        self.queued_bytes -= self.shared.clear(&mut lane.held, &mut env.pool);
         env.metrics.add(Counter::DroppedRelayDown, std::mem::take(&mut lane.held_events));
         let node = lane.node;
         let calls = lane.calls.drain();
@@ -266,7 +266,7 @@ impl Relay {
         events: u64,
         write: impl FnOnce(&mut Vec<u8>),
     ) -> Queued {
-        self.lane_append(env, at, bytes_max, events, |out, pool| {
+        self.lane_append(env, at, bytes_max, (0, 1), events, |out, pool| {
             out.append(pool, |out| {
                 out.reserve(bytes_max);
                 write(out);
@@ -274,27 +274,43 @@ impl Relay {
         })
     }
 
-    /// Queues a frame whose bytes several lanes share.
-    pub(crate) fn lane_share(&mut self, env: &mut ShardEnv, at: usize, frame: &Bytes, events: u64) -> Queued {
-        self.lane_append(env, at, frame.len(), events, |out, pool| {
+    /// Queues an event whose bytes the lanes to `nodes` nodes share.
+    pub(crate) fn lane_share(
+        &mut self,
+        env: &mut ShardEnv,
+        at: usize,
+        frame: &Bytes,
+        nodes: usize,
+    ) -> Queued {
+        let sharing = (self.shared.counted(frame), nodes);
+        let outcome = self.lane_append(env, at, frame.len(), sharing, 1, |out, pool| {
             out.append_shared(pool, frame.clone());
-            frame.len()
-        })
+            0
+        });
+        if outcome == Queued::Yes {
+            self.queued_bytes += self.shared.hold(frame);
+        }
+        outcome
     }
 
-    /// `append` returns the number of bytes it appends.
+    /// `append` returns the number of bytes it copies. `counted` bytes of a frame for `nodes` nodes are in
+    /// `queued_bytes` already.
     #[inline]
     fn lane_append(
         &mut self,
         env: &mut ShardEnv,
         at: usize,
         bytes_max: usize,
+        (counted, nodes): (usize, usize),
         events: u64,
         append: impl FnOnce(&mut SendQueue, &mut Pool) -> usize,
     ) -> Queued {
-        let is_crowded = self.queued_bytes + bytes_max > self.memory_max / 2;
-        let (queue_max, fits) =
-            if is_crowded { self.crowded(bytes_max) } else { (self.lane_queue_max, true) };
+        let used = self.queued_bytes - counted;
+        let is_crowded = used + bytes_max > self.memory_max / 2;
+        let (queue_max, fits) = match is_crowded {
+            true => self.crowded(env, used, bytes_max, nodes),
+            false => (self.lane_queue_max, true),
+        };
         let Some(Some(lane)) = self.lanes.get_mut(at) else { return Queued::Down };
         let circuit = match lane.state {
             LaneState::Linked { slot, open: true } => {
@@ -313,8 +329,8 @@ impl Relay {
             }
             None => return Queued::Down,
         };
-        // An empty queue accepts a frame of any length. `bytes_max` is 0 if it must not be refused.
-        if (queued + bytes_max > queue_max && queued > 0 || !fits) && bytes_max > 0 {
+        // An empty queue accepts any frame that fits. `bytes_max` is 0 if it must not be refused.
+        if queued + bytes_max > queue_max && (queued > 0 || !fits) && bytes_max > 0 {
             if is_crowded {
                 env.metrics.count(Counter::RelayMemoryFull);
             }

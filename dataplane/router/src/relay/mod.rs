@@ -21,6 +21,7 @@ mod faults;
 pub mod frames;
 mod greeting;
 pub mod lanes;
+mod memory;
 mod open;
 pub mod output;
 mod reach;
@@ -45,6 +46,7 @@ use circuit::{Circuit, Phase, Role};
 use circuits::Circuits;
 use identity::{ConnId, Origin, Slot};
 use lanes::Lane;
+use memory::SharedFrames;
 use model::keys::ClusterKeys;
 use model::metrics::{Counter, Gauge};
 use model::noise::{Entropy, Terms};
@@ -94,9 +96,10 @@ pub struct Relay {
     reach_changed: bool,
     dirty: Vec<Slot>,
     outputs: VecDeque<Output>,
-    /// Queued bytes of all circuits and lanes.
+    /// Queued bytes of all circuits and lanes. A shared frame counts once.
     pub queued_bytes: usize,
-    /// Limit on those bytes.
+    shared: SharedFrames,
+    /// Limit on the queued bytes: see [`memory`].
     memory_max: usize,
     /// Buffer for a frame to several lanes.
     scratch: Vec<u8>,
@@ -146,8 +149,7 @@ const STALL_MIN: Duration = Duration::from_millis(250);
 /// How long a draining shard waits until queued bytes are sent.
 const FINISH_TIME: Duration = Duration::from_secs(1);
 
-/// Lanes may use this fraction (one half) of the shard's memory. Half of that is available to any lane; the
-/// other half is shared evenly, so that slow nodes cannot take the room of others.
+/// The relay's memory is this fraction (one half) of the shard's.
 const MEMORY_PART: u64 = 2;
 
 /// Limit on the accepted circuits of a shard.
@@ -219,15 +221,6 @@ impl Relay {
             circuit.dirty = true;
             self.dirty.push(slot);
         }
-    }
-
-    /// The limits once lanes have used the half that is available to any of them: the queue limit of each
-    /// lane, and whether a frame of `bytes` fits at all. With nothing queued, a frame of any length fits.
-    #[cold]
-    fn crowded(&self, bytes: usize) -> (usize, bool) {
-        let share = self.memory_max / 2 / self.lanes.len().max(1);
-        let fits = self.queued_bytes == 0 || self.queued_bytes + bytes <= self.memory_max;
-        (share.min(self.lane_queue_max), fits)
     }
 
     /// The node that a lane leads to.
@@ -315,25 +308,43 @@ impl Relay {
     }
 
     pub fn take_send(&mut self, env: &mut ShardEnv, conn: ConnId) -> SendBuf {
-        let Some(circuit) = self.circuit_mut(conn) else { return SendBuf::default() };
-        circuit.sending_bytes = circuit.out.bytes();
-        circuit.events_sent += std::mem::take(&mut circuit.events_queued);
+        let has_tls = self.config.as_ref().is_some_and(|config| config.tls.is_some());
+        let encrypted_max = if has_tls { self.encrypted_bytes_max(env) } else { usize::MAX };
+        let circuit =
+            self.circuits.get_mut(conn.slot).filter(|circuit| circuit.generation == conn.generation);
+        let Some(circuit) = circuit else { return SendBuf::default() };
+        let queued = circuit.out.bytes();
         let mut buf = circuit.out.take(&mut env.pool);
+        if has_tls {
+            memory::put_back_beyond(&mut buf, encrypted_max, &mut circuit.out);
+        }
+        if circuit.out.is_empty() {
+            circuit.events_sent += std::mem::take(&mut circuit.events_queued);
+        }
+        circuit.sending_bytes = queued - circuit.out.bytes();
         if let Some(tls) = &mut circuit.tls {
             buf.segments.iter().for_each(|segment| tls.write(segment.as_slice()));
+            // The encrypted copy is this circuit's own.
+            for frame in memory::shared_in(&buf.segments) {
+                self.queued_bytes = self.queued_bytes + frame.len() - self.shared.release(frame);
+            }
             env.pool.recycle(buf);
             buf = SendBuf { segments: vec![Segment::Owned(tls.take())] };
+        } else {
+            memory::shared_in(&buf.segments).for_each(|frame| circuit.sending_shared.push(frame.clone()));
         }
         env.metrics.add(Counter::RelayBytesSent, buf.bytes() as u64);
         buf
     }
 
     pub fn sent(&mut self, env: &mut ShardEnv, conn: ConnId, ok: bool) {
-        let Some(circuit) = self.circuit_mut(conn) else { return };
+        let circuit =
+            self.circuits.get_mut(conn.slot).filter(|circuit| circuit.generation == conn.generation);
+        let Some(circuit) = circuit else { return };
         circuit.sending = false;
         let sent = std::mem::take(&mut circuit.sending_bytes);
         let more = circuit.has_output() || matches!(circuit.phase, Phase::Closing);
-        self.queued_bytes -= sent;
+        self.queued_bytes -= self.shared.end_send(sent, &mut circuit.sending_shared);
         if !ok {
             self.drop_circuit(env, conn.slot);
         } else if more {
@@ -368,7 +379,8 @@ impl Relay {
     /// Removes a circuit, closes its socket and reports the resulting losses.
     fn drop_circuit(&mut self, env: &mut ShardEnv, slot: Slot) {
         let Some(mut circuit) = self.circuits.remove(slot) else { return };
-        self.queued_bytes -= circuit.out.clear(&mut env.pool) + circuit.sending_bytes;
+        self.queued_bytes -= self.shared.clear(&mut circuit.out, &mut env.pool);
+        self.queued_bytes -= self.shared.end_send(circuit.sending_bytes, &mut circuit.sending_shared);
         env.partial_bytes -= circuit.partial_bytes;
         env.metrics.count(if circuit.greeted { Counter::RelayLost } else { Counter::RelayHandshakesFailed });
         self.outputs.push_back(Output::Close(ConnId { slot, generation: circuit.generation }));

@@ -17,7 +17,7 @@ use model::uplink::Peer;
 use std::io;
 
 const QUEUE_MAX: usize = 100_000;
-const MEMORY_MAX: u64 = 1 << 20;
+pub(super) const MEMORY_MAX: u64 = 1 << 20;
 const CONN: ConnId = ConnId { slot: Slot(5), generation: 1 };
 
 pub(crate) type Shard = Router<Lines>;
@@ -38,7 +38,7 @@ impl Shard {
         self.at(now, |relay, env| {
             let bytes = relay.receive(env, conn, bytes);
             let mut frames = relay.take_frames(conn.slot).expect("a circuit");
-            let done = frames.each(&bytes, |_, _| unreachable!("no frame is complete"));
+            let done = frames.each(&bytes, |_, _, _| unreachable!("no frame is complete"));
             relay.put_frames(env, frames, done);
             relay.hold_partial(env, conn);
         });

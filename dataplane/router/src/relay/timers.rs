@@ -83,8 +83,11 @@ impl Relay {
         let Some(circuit) = self.circuits.get_mut(slot) else { return };
         if let Some((_, since)) = circuit.pinged.take_if(|(pinged, _)| *pinged == id) {
             // Everything sent before the ping has arrived.
-            circuit.events_sent =
-                circuit.events_sent.saturating_sub(std::mem::take(&mut circuit.events_pinged));
+            let arrived = std::mem::take(&mut circuit.events_pinged);
+            // Under a backlog that is sent in slices, they still count as queued.
+            circuit.events_queued =
+                circuit.events_queued.saturating_sub(arrived.saturating_sub(circuit.events_sent));
+            circuit.events_sent = circuit.events_sent.saturating_sub(arrived);
             env.metrics.count(Counter::RelayRoundTrips);
             env.metrics.add(Counter::RelayRoundTripMicros, (now - since).as_micros() as u64);
         }

@@ -99,7 +99,17 @@ impl Cache {
     #[inline]
     pub fn find_allowed(&self, realm: RealmIndex, kind: RouteKind, uri: &str, rights: u64) -> Option<u32> {
         let at = self.place(Self::hash(&self.hasher, realm, kind, uri), realm, kind, uri)?;
-        (self.entries[at].users[rights as usize % USERS_MAX] == rights).then_some(at as u32)
+        self.is_allowed(at, rights).then_some(at as u32)
+    }
+
+    #[inline]
+    pub(crate) fn is_allowed(&self, at: usize, rights: u64) -> bool {
+        self.entries[at].users[rights as usize % USERS_MAX] == rights
+    }
+
+    #[inline]
+    pub(crate) fn uri(&self, at: usize) -> &str {
+        &self.entries[at].uri
     }
 
     #[inline]

@@ -15,6 +15,7 @@ pub(crate) mod provisional;
 pub mod realm;
 pub(crate) mod released;
 pub mod resolve;
+pub mod series;
 pub mod spread;
 
 use crate::env::ShardEnv;

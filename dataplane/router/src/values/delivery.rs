@@ -24,6 +24,13 @@ pub struct Run<'a> {
     pub payloads: &'a [&'a [u8]],
 }
 
+/// A message with QoS 0 and nothing else.
+#[derive(Clone, Copy, Debug)]
+pub struct Short<'a> {
+    pub topic: &'a str,
+    pub payload: &'a [u8],
+}
+
 /// The parts of a message beside topic and payload.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Delivery<'a> {

@@ -104,19 +104,29 @@ pub struct Event<'a> {
     pub encoded: Option<&'a [u8]>,
 }
 
-impl<'a> Event<'a> {
-    /// One of a burst.
-    pub fn plain((subscription, from): (u64, Serializer), &Plain { id, payload }: &Plain<'a>) -> Self {
-        Self {
+/// Events without options for subscribers of one subscription.
+#[derive(Clone, Copy)]
+pub struct Events<'a> {
+    pub subscription: u64,
+    /// Its subscribers are told the topic of each event.
+    pub is_pattern: bool,
+    pub from: Serializer,
+    pub events: &'a [Plain<'a>],
+}
+
+impl<'a> Events<'a> {
+    pub fn each(&self) -> impl Iterator<Item = Event<'a>> {
+        let Self { subscription, is_pattern, from, events } = *self;
+        events.iter().map(move |&Plain { id: publication, uri, payload }| Event {
             subscription,
-            publication: id,
-            topic: None,
+            publication,
+            topic: is_pattern.then_some(uri),
             extra: None,
             retained: false,
             from,
             payload,
             encoded: None,
-        }
+        })
     }
 }
 

@@ -2,15 +2,14 @@
 
 use crate::conn::Conn;
 use crate::conn::conns::Conns;
-use crate::conn::delivery::{RECEIVER_NS, SHARE_BYTES_MIN};
+use crate::conn::delivery::{RECEIVER_NS, for_many};
 use codec::transport::{Framing, HEADER_BYTES_MAX, HEADER_ROOM, finish_frame};
 use codec::wamp::message::code;
 use codec::wamp::{Burst, Plain, Serializer};
 use identity::Slot;
 use model::metrics::Counter;
 use router::env::ShardEnv;
-use router::env::pool::Segment;
-use router::values::Event;
+use router::values::Events;
 
 /// Upper bounds for the frames of a burst, in bytes.
 #[derive(Clone, Copy)]
@@ -24,6 +23,12 @@ impl Size {
         const AROUND: usize = Burst::HEAD_BYTES_MAX + HEADER_BYTES_MAX;
         let payloads: usize = burst.iter().map(|plain| plain.payload.bytes_len()).sum();
         Self { longest: payloads + AROUND, total: payloads + burst.len() * AROUND }
+    }
+
+    /// JSON may escape each byte of a topic.
+    fn with_topics(self, burst: &[Plain<'_>]) -> Self {
+        let topics: usize = burst.iter().map(|plain| 2 * plain.uri.len()).sum();
+        Self { longest: self.longest + topics, total: self.total + topics }
     }
 }
 
@@ -57,14 +62,15 @@ impl Conns {
     pub(crate) fn deliver_burst(
         &mut self,
         env: &mut ShardEnv,
-        of @ (subscription, serializer): (u64, Serializer),
-        messages: &[Plain<'_>],
+        events: &Events<'_>,
         slots: &[Slot],
         except: Slot,
     ) {
-        let burst =
-            &Burst { serializer, code: code::EVENT, before: Some(subscription), after: None, messages };
+        let Events { subscription, is_pattern: names_topics, from: serializer, events: messages } = *events;
+        let (code, before) = (code::EVENT, Some(subscription));
+        let burst = &Burst { serializer, code, before, after: None, names_topics, messages };
         let (size, mut stragglers) = (Size::of(messages), std::mem::take(&mut self.stragglers));
+        let size = if names_topics { size.with_topics(messages) } else { size };
         let (mut frames, mut receivers) = ([None, None], 0);
         for &slot in slots.iter().filter(|slot| **slot != except) {
             let Some(Some(conn)) = self.slots.get_mut(slot.index()) else { continue };
@@ -76,21 +82,13 @@ impl Conns {
             let encode = || {
                 let mut frames = pool.buffer();
                 write(framing, burst, &mut frames);
-                if frames.len() < SHARE_BYTES_MIN {
-                    Segment::Owned(frames)
-                } else {
-                    Segment::Shared(pool.share(frames))
-                }
+                for_many(pool, frames)
             };
             let encoded = (slots.len() > 1)
                 .then(|| frames[usize::from(framing.is_websocket())].get_or_insert_with(encode));
             self.queued_bytes += match encoded {
                 None => conn.out.append(pool, |out| write(framing, burst, out)),
-                Some(Segment::Owned(frames)) => conn.out.append(pool, |out| out.extend_from_slice(frames)),
-                Some(Segment::Shared(frames)) => {
-                    conn.out.append_shared(pool, frames.clone());
-                    frames.len()
-                }
+                Some(frames) => conn.out.append_segment(pool, frames),
             };
             conn.out.note_event();
             self.mark_dirty(slot);
@@ -101,9 +99,7 @@ impl Conns {
         env.metrics.add(Counter::MessagesSent, (receivers * messages.len()) as u64);
         env.budget.spend((receivers + messages.len()) * RECEIVER_NS);
         if !stragglers.is_empty() {
-            messages
-                .iter()
-                .for_each(|plain| self.deliver(env, &Event::plain(of, plain), &stragglers, except));
+            events.each().for_each(|event| self.deliver(env, &event, &stragglers, except));
             stragglers.clear();
         }
         self.stragglers = stragglers;

@@ -4,7 +4,7 @@ use crate::config::ShardConfig;
 use crate::conn::addresses::Addresses;
 use crate::conn::bound::MessageBound;
 use crate::conn::delivery::Scratch;
-use crate::conn::encryption::SEAL_BYTES;
+use crate::conn::encryption::{self, SEAL_BYTES};
 use crate::conn::http_side::Ended;
 use crate::conn::logins::PendingLogins;
 use crate::conn::mqtt::outlet::Post;
@@ -370,7 +370,11 @@ impl Conns {
             conn.heard(env.tick);
         }
         let has_more = ok && (conn.wants_send() || conn.phase == Phase::Flushing);
+        let is_encrypted = conn.tls.is_some();
         self.queued_bytes -= std::mem::take(&mut conn.sending_bytes) as usize;
+        if is_encrypted && ok {
+            encryption::sent(self, env, slot);
+        }
         if has_more {
             self.mark_dirty(slot);
         }

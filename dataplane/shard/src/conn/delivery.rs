@@ -16,13 +16,18 @@ use codec::wamp::{Payload, Serializer, transcode};
 use identity::Slot;
 use model::metrics::Counter;
 use router::env::ShardEnv;
-use router::env::pool::Pool;
+use router::env::pool::{Pool, Segment};
 use router::values::extra::Extra;
 use router::values::{Event, TRUST};
 
 /// Events of at least this length are shared by their receivers instead of copied
 /// (docs/operating/measurements.md).
-pub(super) const SHARE_BYTES_MIN: usize = 1_024;
+const SHARE_BYTES_MIN: usize = 1_024;
+
+/// Keeps encoded messages for several receivers: to be shared if they are long, and copied otherwise.
+pub(super) fn for_many(pool: &mut Pool, bytes: Vec<u8>) -> Segment {
+    if bytes.len() < SHARE_BYTES_MIN { Segment::Owned(bytes) } else { Segment::Shared(pool.share(bytes)) }
+}
 
 /// Buffers reused from message to message.
 #[derive(Debug, Default)]

@@ -4,9 +4,10 @@
 use crate::conn::conns::Conns;
 use crate::conn::{Conn, Phase, handshake, mqtt};
 use crate::output::Output;
-use crate::tls::client::{ClientTls, HELLO, TlsIdentity, TlsRefusal};
+use crate::tls::client::{AfterSend, ClientTls, HELLO, TlsIdentity, TlsRefusal};
 use codec::transport::rawsocket;
 use identity::{ConnId, Slot};
+use model::metrics::Counter;
 use router::context::Context;
 use router::env::ShardEnv;
 use router::env::pool::{Segment, SendBuf};
@@ -16,7 +17,7 @@ use std::time::Duration;
 pub(crate) const SEAL_BYTES: usize = 256 << 10;
 /// Estimated cost of the answer to a client's handshake.
 const GREETING_NS: usize = 200_000;
-/// How long a client that has closed its end of TLS may take to close the connection.
+/// How long a client may take to close the connection after the end of TLS.
 const END_TIME: Duration = Duration::from_secs(1);
 
 /// Fatal alert `handshake_failure` (RFC 8446, 6.2), for clients that speak TLS where it is not spoken.
@@ -45,17 +46,29 @@ impl Conn {
         self.tls.as_mut().is_some_and(|tls| tls.close())
     }
 
-    /// The client has closed its end of TLS and had time to close the connection.
+    /// TLS has ended, and the client had time to close the connection.
     pub fn has_left_tls(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.is_ended())
     }
 
     /// Encrypts output if the connection has TLS.
     pub fn seal(&mut self, env: &mut ShardEnv, buf: SendBuf) -> SendBuf {
-        match &mut self.tls {
-            Some(tls) => seal(tls, env, buf),
-            None => buf,
+        let Some(tls) = &mut self.tls else { return buf };
+        let was_exhausted = tls.is_exhausted();
+        let buf = seal(tls, env, buf);
+        if tls.is_exhausted() && !was_exhausted {
+            self.report_record_limit(env);
         }
+        buf
+    }
+
+    /// Needs no rate limit: each line takes millions of records.
+    #[cold]
+    fn report_record_limit(&self, env: &mut ShardEnv) {
+        env.metrics.count(Counter::TlsRecordLimits);
+        let (client, session) = (self.origin, self.session.as_ref().map(|session| session.id));
+        let remedy = "TLS 1.2 cannot change its key; let the client use TLS 1.3 or ChaCha20-Poly1305";
+        tracing::warn!(%client, session, remedy, "closed a TLS 1.2 connection at its record limit");
     }
 }
 
@@ -69,6 +82,18 @@ pub(crate) fn seal(tls: &mut ClientTls, env: &mut ShardEnv, buf: SendBuf) -> Sen
     let mut buf = env.pool.send_buf();
     buf.segments.push(Segment::Owned(sealed));
     buf
+}
+
+/// The driver has sent all that it took from a connection with TLS.
+#[inline]
+pub(crate) fn sent(conns: &mut Conns, env: &ShardEnv, slot: Slot) {
+    let conn = conns.at(slot);
+    let id = conn.id;
+    match conn.tls.as_mut().map(|tls| tls.sent()) {
+        Some(AfterSend::Offload) => conns.outputs.push_back(Output::OffloadTls(id)),
+        Some(AfterSend::End) => conns.set_deadline(env, slot, END_TIME),
+        Some(AfterSend::Nothing) | None => {}
+    }
 }
 
 pub(crate) fn tls_of(conns: &mut Conns, id: ConnId) -> Option<&mut ClientTls> {
@@ -98,8 +123,14 @@ pub(crate) fn decrypt(cx: &mut Context<Conns>, id: ConnId, bytes: &mut [u8], pla
     let (was_greeting, was_ended) = (tls.is_greeting(), tls.is_ended());
     let received = tls.receive(bytes, plain);
     let is_ended = tls.is_ended();
-    if was_greeting && tls.wants_send(false) {
+    let has_greeted = was_greeting && !tls.is_greeting();
+    // The last answer of TLS 1.3 is only a ticket, which is cheap.
+    if was_greeting && tls.wants_send(false) && !(has_greeted && tls.is_tls13()) {
         env.budget.spend(GREETING_NS);
+    }
+    if has_greeted {
+        env.metrics.count(Counter::TlsHandshakes);
+        env.metrics.add(Counter::TlsResumptions, u64::from(tls.is_resumed()));
     }
     match received {
         Ok(()) => {}

@@ -74,6 +74,18 @@ impl Outbound {
         self.queue.append_shared(pool, frame);
     }
 
+    /// Shares or copies a segment that others get too. Returns its length.
+    #[inline]
+    pub fn append_segment(&mut self, pool: &mut Pool, segment: &Segment) -> usize {
+        match segment {
+            Segment::Owned(bytes) => self.append(pool, |out| out.extend_from_slice(bytes)),
+            Segment::Shared(bytes) => {
+                self.append_shared(pool, bytes.clone());
+                bytes.len()
+            }
+        }
+    }
+
     /// Appends the contents of another queue. Neither may contain the answer to a handshake.
     pub fn append_all(&mut self, other: Self) {
         self.queue.append_all(other.queue);

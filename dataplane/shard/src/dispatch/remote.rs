@@ -27,7 +27,7 @@ impl Shard {
         if !frames.is_empty()
             && let Some(mut circuit) = cx.relay.take_frames(conn.slot)
         {
-            let done = circuit.each(&frames, |circuit, frame| self.node_frame(circuit, frame));
+            let done = circuit.each(&frames, |circuit, frame, rest| self.node_frame(circuit, frame, rest));
             let cx = self.cx();
             cx.relay.put_frames(&mut cx.env, circuit, done);
         }
@@ -38,11 +38,18 @@ impl Shard {
     }
 
     #[inline]
-    fn node_frame(&mut self, circuit: &mut Frames, bytes: &[u8]) -> Result<(), BadFrame> {
+    fn node_frame<'a>(
+        &mut self,
+        circuit: &mut Frames,
+        bytes: &'a [u8],
+        rest: &mut &'a [u8],
+    ) -> Result<(), BadFrame> {
         let frame = relay::Frame::check(bytes)?;
         let Sessions { router, meta, pushback, .. } = &mut self.sessions;
         router.cx.env.metrics.count(Counter::RelayFramesReceived);
         match (frame.kind, circuit.role) {
+            (Kind::Publish, Role::Guest)
+                if !rest.is_empty() && router.guest_events(circuit, &frame, rest) => {}
             (Kind::ToHolder, Role::Guest) => {
                 let (op, bytes) = unpack(&frame, ToHolder::from_number)?;
                 let from = (circuit.slot, circuit.id, frame.id);
@@ -108,7 +115,25 @@ impl Shard {
     }
 
     #[inline]
-    pub(crate) fn mesh_item(&mut self, from: ShardId, batch: &Batch, item: &Item) {
+    pub(crate) fn mesh_batch(&mut self, from: ShardId, batch: &Batch) {
+        let mut items = batch.items();
+        while let Some(item) = items.first() {
+            let count = match items {
+                [Item::Publish { .. }, Item::Publish { .. }, ..] => {
+                    self.sessions.router.mesh_events(batch, items)
+                }
+                _ => 0,
+            };
+            if count == 0 {
+                self.mesh_item(from, batch, item);
+            }
+            self.sessions.settle();
+            items = &items[count.max(1)..];
+        }
+    }
+
+    #[inline]
+    fn mesh_item(&mut self, from: ShardId, batch: &Batch, item: &Item) {
         let Sessions { router, meta, pushback, .. } = &mut self.sessions;
         match *item {
             Item::ClientIds { token, is_answer, id_claims } => {
@@ -119,6 +144,9 @@ impl Shard {
                     is_answer,
                     batch.bytes(id_claims),
                 );
+            }
+            Item::ClientId { token, lookup, id_claim } => {
+                takeover::lookup_from_shard(&mut self.sessions, from, token, lookup, batch.bytes(id_claim));
             }
             Item::ToHolder { tunnel, op, bytes } => {
                 let carrier = Carrier { shard: from, tunnel };
@@ -139,7 +167,6 @@ impl Shard {
             Item::Tell { token, part } => meta.answer_from_shard(router, from, token, batch.bytes(part)),
             _ => router.mesh_item(from, batch, item),
         }
-        self.sessions.settle();
     }
 }
 

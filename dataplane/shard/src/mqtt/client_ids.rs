@@ -85,10 +85,12 @@ impl Name {
 }
 
 impl ClientIdClaim {
-    pub fn pack(self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.name.0);
-        out.extend_from_slice(&self.rank.connected_ms.to_le_bytes());
-        out.extend_from_slice(&self.rank.lot.to_le_bytes());
+    pub fn packed(self) -> [u8; CLAIM_BYTES] {
+        let mut bytes = [0; CLAIM_BYTES];
+        bytes[..16].copy_from_slice(&self.name.0);
+        bytes[16..24].copy_from_slice(&self.rank.connected_ms.to_le_bytes());
+        bytes[24..].copy_from_slice(&self.rank.lot.to_le_bytes());
+        bytes
     }
 
     pub fn unpack(packed: &[u8]) -> impl Iterator<Item = Self> {

@@ -115,7 +115,7 @@ pub(super) fn session_expiry_max_s(cx: &Context<Conns>) -> u32 {
 pub(super) fn join(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, joining: &Joining) {
     let cx = &mut sessions.router.cx;
     if cx.env.draining {
-        return ending::redirect(sessions, slot);
+        return ending::redirect(sessions, slot, true);
     }
     if cx.routes.realms[joining.realm].settings.is_none() {
         return ending::close(sessions, slot, Reason::NOT_AUTHORIZED, "the realm was removed");

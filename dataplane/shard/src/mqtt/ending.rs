@@ -13,20 +13,27 @@ use identity::Slot;
 use router::context::Context;
 use router::sessions::Claimed;
 
+const TOO_FULL: &str = "this node has more clients than others; connect again";
+
 /// Tells the client why its connection ends, as far as its version allows, and closes it.
 pub(super) fn close(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, reason: Reason, words: &str) {
     end_with(sessions, slot, Notice::new(reason, words), words);
 }
 
-/// Ends a connection of a node that shuts down, and names another server if there is one.
-pub(crate) fn redirect(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
-    let mut notice = Notice::new(Reason::SERVER_SHUTTING_DOWN, SHUTTING_DOWN);
+/// Ends a connection of a node that stops or is too full, and names another server if there is one.
+pub(crate) fn redirect(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, is_stop: bool) {
+    let (reason, words) = if is_stop {
+        (Reason::SERVER_SHUTTING_DOWN, SHUTTING_DOWN)
+    } else {
+        (Reason::USE_ANOTHER_SERVER, TOO_FULL)
+    };
+    let mut notice = Notice::new(reason, words);
     let server = &sessions.router.cx.clients.config.mqtt.redirect;
     if !server.is_empty() {
         notice.reason = Reason::USE_ANOTHER_SERVER;
         notice.properties.server_reference = Some(server.clone());
     }
-    end_with(sessions, slot, notice, SHUTTING_DOWN);
+    end_with(sessions, slot, notice, words);
 }
 
 /// `cause` is for the operator.

@@ -10,6 +10,7 @@
 pub(crate) mod authenticating;
 mod client_ids;
 mod connect;
+mod directory;
 pub(crate) mod ending;
 pub(crate) mod input;
 pub(crate) mod keep_alive;
@@ -19,6 +20,7 @@ mod publish;
 mod reading;
 pub(crate) mod requests;
 pub(crate) mod screening;
+mod series;
 mod subscribe;
 pub(crate) mod takeover;
 pub(crate) mod traffic;
@@ -38,6 +40,7 @@ use identity::Slot;
 pub(crate) struct Mqtt {
     /// `None` while a PUBLISH is being handled.
     scratch: Option<Box<publish::Scratch>>,
+    series: series::Search,
     persistent: persistent::Persistent,
     client_ids: ClientIds,
     takeovers: Takeovers,

@@ -9,8 +9,9 @@ use crate::conn::mqtt::{answers, log};
 use crate::mqtt::persistent::queue;
 use crate::mqtt::reading::{Parts, Received};
 use crate::mqtt::screening::{self, Passage, Screened, Turn};
-use crate::mqtt::{WithMqtt, input, requests};
+use crate::mqtt::{WithMqtt, input, requests, series};
 use crate::service::Sessions;
+use crate::session::request::Verb;
 use arrayvec::ArrayVec;
 use base::ids::{Match, RouteKind};
 use codec::mqtt::{Ack, Error, Frame, Kind, Publish, Qos, Reason};
@@ -23,7 +24,7 @@ use router::broker::retained::{Backdating, Retention};
 use router::context::{Context, Request};
 use router::env::text::shorten;
 use router::rights::forbidden;
-use router::values::delivery::{Message, PROPERTIES_BYTES_MAX, Run, Source};
+use router::values::delivery::{Message, PROPERTIES_BYTES_MAX, Run, Short, Source};
 use router::values::extra::{pack_publisher, with_delivery};
 use router::values::{Published, RealmIndex};
 use std::time::Duration;
@@ -115,6 +116,9 @@ pub(super) fn route_message(
     let uri = uri_of(&sessions.router.cx, realm, topic, uri)?;
     let (mut passage, mut rest) = (Passage::ByGrants, rest);
     if sessions.needs_check(slot) {
+        if matches!(turn, Turn::First) && sessions.is_metered(slot) {
+            return route_metered(sessions, slot, received, rest, (realm, uri));
+        }
         let (retain, frame) = (delivery.retain, Some(received.frame));
         let request = Screened { what: Request::Publish, policy: Match::Exact, uri, retain, payload, frame };
         (passage, rest) = (screening::screen(sessions, slot, &request, turn)?, &[]);
@@ -122,6 +126,36 @@ pub(super) fn route_message(
     if passage == Passage::Waits {
         return Ok(0);
     }
+    route_passed::<false>(sessions, slot, received, rest, (realm, uri), passage)
+}
+
+/// As [`route_message`], for a session that only rate limits restrict.
+#[inline(never)]
+fn route_metered(
+    sessions: &mut Sessions<impl WithMqtt>,
+    slot: Slot,
+    received: &Received<'_>,
+    rest: &[u8],
+    topic: (RealmIndex, &str),
+) -> Result<usize, Error> {
+    if let Some(words) = sessions.spend_request(slot) {
+        return Err(Error::new(Reason::QUOTA_EXCEEDED, words));
+    }
+    route_passed::<true>(sessions, slot, received, rest, topic, Passage::ByGrants)
+}
+
+/// Routes a message that limits, rules and the authorizer have let pass. `IS_METERED`: the rest of its run
+/// must still be counted against rate limits.
+#[inline(always)]
+fn route_passed<const IS_METERED: bool>(
+    sessions: &mut Sessions<impl WithMqtt>,
+    slot: Slot,
+    received: &Received<'_>,
+    rest: &[u8],
+    (realm, uri): (RealmIndex, &str),
+    passage: Passage,
+) -> Result<usize, Error> {
+    let delivery = &received.message.delivery;
     let route = find_route(sessions, slot, (realm, uri), passage)? as usize;
     let (cx, disclose) = (&mut sessions.router.cx, passage == Passage::Approved { disclose: true });
     let is_prompt = match delivery.qos {
@@ -131,7 +165,7 @@ pub(super) fn route_message(
     };
     let publish = Publication::new(slot, realm, uri, route);
     if is_prompt && !delivery.retain && !disclose {
-        return Ok(publish_run(&mut sessions.router, &publish, received, rest));
+        return Ok(publish_run::<IS_METERED>(sessions, &publish, received, rest));
     }
 
     publish_alone(sessions, publish, received, disclose).map(|()| 0)
@@ -231,31 +265,57 @@ fn find_route(
 
 /// Publishes and acknowledges a message with those like it. Returns their bytes in `following`.
 #[inline(always)]
-fn publish_run<'a>(
-    router: &mut Router<Conns>,
+fn publish_run<'a, const IS_METERED: bool>(
+    sessions: &mut Sessions<impl WithMqtt>,
     publish: &Publication<'_>,
     received: &Received<'a>,
     following: &'a [u8],
 ) -> usize {
-    let (slot, cx) = (publish.publisher, &mut router.cx);
+    let slot = publish.publisher;
     let Message { topic, ref delivery, payload } = received.message;
-    let packet_max = cx.clients.listener(slot).message_max as usize;
+    let packet_max = sessions.router.cx.clients.listener(slot).message_max as usize;
     let mut payloads = ArrayVec::new();
     let mut acks = ArrayVec::<_, BURST_MAX>::new();
     payloads.push(payload);
     acks.push(puback(received.id));
     let mut rest = following;
     received.take_run(&mut rest, packet_max, &mut payloads, |id| acks.push(puback(id)));
+    if payloads.len() == 1
+        && following.first() == Some(&series::PLAIN_PUBLISH)
+        && delivery.is_plain()
+        && let used @ 1.. =
+            series::publish_series(sessions, publish, Short { topic, payload }, following, IS_METERED)
+    {
+        return used;
+    }
+    if IS_METERED && payloads.len() > 1 {
+        let admitted = 1 + sessions.admit_burst(slot, (Verb::Publish, publish.topic), payloads.len() - 1);
+        if admitted < payloads.len() {
+            payloads.truncate(admitted);
+            acks.truncate(admitted);
+            rest = skip_packets(following, admitted - 1, packet_max);
+        }
+    }
+    let Router { cx, broker, .. } = &mut sessions.router;
     let more = payloads.len() as u64 - 1;
     cx.env.metrics.add(Counter::MessagesReceived, more);
     cx.env.metrics.add(RECEIVED[delivery.qos as usize], more);
     let run = Run { topic, delivery, payloads: &payloads };
-    router.broker.publish(cx, publish, Batch::Messages(&run));
+    broker.publish(cx, publish, Batch::Messages(&run));
     if delivery.qos != Qos::Zero {
         cx.clients.push_packet(&mut cx.env, slot, |out| out.extend_from_slice(acks.as_flattened()));
         cx.env.metrics.add(Counter::MessagesSent, more);
     }
     following.len() - rest.len()
+}
+
+/// The bytes behind the first `count` packets of a run.
+#[cold]
+pub(super) fn skip_packets(run: &[u8], count: usize, packet_max: usize) -> &[u8] {
+    (0..count).fold(run, |rest, _| {
+        let (_, length) = Frame::read(rest, packet_max).ok().flatten().expect("a run has whole packets");
+        &rest[length..]
+    })
 }
 
 /// Publishes one message, and has it retained if it asks for that.

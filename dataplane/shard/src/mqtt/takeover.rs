@@ -8,6 +8,9 @@
 //! shard ─▶ other shards ─ rivals ─▶ shard
 //!       ═▶ a shard of each node ─▶ its others ─ rivals ─▶ it ═ rivals ═▶ shard
 //! ```
+//! Within a node, the other shards are asked only if the [directory](super::directory) has the client id. A
+//! claim is in the directory of its own node before other nodes get it, so one of two claims finds the other.
+//!
 //! A newcomer outbids a rival once, so the later client wins even if its node's clock is behind. A node that
 //! was out of reach is told all claims when it is back.
 //!
@@ -16,6 +19,7 @@
 use crate::conn::conns::Conns;
 use crate::conn::mqtt::Stage;
 use crate::mqtt::client_ids::{CLAIM_BYTES, ClientIdClaim, Name, Rank};
+use crate::mqtt::directory::{Directory, home};
 use crate::mqtt::will_barriers::WillBarriers;
 use crate::mqtt::{Mqtt, WithMqtt, client_of, connect, ending, outranked};
 use crate::service::Sessions;
@@ -28,7 +32,7 @@ use router::context::Context;
 use router::env::ShardEnv;
 use router::env::lines::Continuation;
 use router::env::nodes::NodeSet;
-use router::mesh::Item;
+use router::mesh::{Item, Lookup};
 use router::relay::circuit::Role;
 use router::relay::frames::{BadFrame, Frames};
 use router::relay::lanes::Queued;
@@ -43,6 +47,10 @@ pub(super) struct Takeovers {
     repeats: VecDeque<(u16, Option<Name>)>,
     next_page_at: Option<Instant>,
     pub barriers: WillBarriers,
+    /// Of the client ids whose home this shard is.
+    directory: Directory,
+    /// When each round stops waiting for the directory, in order.
+    lookups: VecDeque<(Instant, u64)>,
 }
 
 #[derive(Debug)]
@@ -52,6 +60,8 @@ struct Round {
     shards: ShardSet,
     nodes: NodeSet,
     awaits_will: bool,
+    /// Its claim, while the directory has not answered.
+    unsent: Option<ClientIdClaim>,
 }
 
 #[derive(Debug)]
@@ -86,37 +96,145 @@ fn announce(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, name: Name, riva
     let Some(greeting) = &mut cx.clients.mqtt(slot).greeting else { return };
     let connected_ms = cx.env.unix_ms().max(rival.map_or(0, |rank| rank.connected_ms.saturating_add(1)));
     let claim = ClientIdClaim { name, rank: Rank { connected_ms, lot: cx.env.rng.u32(..) } };
-    sessions.frontends.mqtt().client_ids.insert(claim, slot);
-    if greeting.answer.assigned_client_id.is_some() {
-        return connect::client_id_claimed(sessions, slot);
+    let Mqtt { client_ids, takeovers, .. } = sessions.frontends.mqtt();
+    client_ids.insert(claim, slot);
+    let is_assigned = greeting.answer.assigned_client_id.is_some();
+    let token = if is_assigned { 0 } else { cx.env.token() };
+    takeovers.rounds.remove(&std::mem::replace(&mut greeting.round, token));
+    let was_listed = std::mem::replace(&mut cx.clients.mqtt(slot).is_listed, true);
+    if !is_assigned {
+        cx.clients.set_deadline(&cx.env, slot, ROUND_TIME);
+        takeovers.rounds.insert(token, Round::new(Asker::Slot(slot)));
     }
-    let (token, mut packed, mut nodes) = (cx.env.token(), Vec::with_capacity(CLAIM_BYTES), NodeSet::EMPTY);
-    sessions.frontends.mqtt().takeovers.rounds.remove(&std::mem::replace(&mut greeting.round, token));
-    claim.pack(&mut packed);
-    for node in cx.env.nodes.connected().iter() {
+    look_up(sessions, token, if was_listed { Lookup::Ask } else { Lookup::Enter }, claim);
+    if is_assigned {
+        connect::client_id_claimed(sessions, slot);
+    }
+}
+
+impl Round {
+    const fn new(asker: Asker) -> Self {
+        Self { asker, shards: ShardSet::EMPTY, nodes: NodeSet::EMPTY, awaits_will: false, unsent: None }
+    }
+}
+
+/// Tells the home shard of a claim. Unless `token` is 0, its round begins with the answer.
+fn look_up(sessions: &mut Sessions<impl WithMqtt>, token: u64, lookup: Lookup, claim: ClientIdClaim) {
+    let (cx, takeovers) = (&mut sessions.router.cx, &mut sessions.frontends.mqtt().takeovers);
+    let (home, until) = (home(claim.name, cx.env.config.shards), cx.env.now + LOOKUP_TIME);
+    if let Some(round) = takeovers.rounds.get_mut(&token) {
+        round.unsent = Some(claim);
+        if home != cx.env.me {
+            takeovers.lookups.push_back((until, token));
+            cx.relay.schedule(until);
+        }
+    }
+    match cx.env.config.shards {
+        1 if token == 0 => {}
+        1 => begin_round(sessions, token, claim, false),
+        _ => send_lookup(sessions, home, token, lookup, claim),
+    }
+}
+
+/// Asks all shards for the rounds whose home shard has stalled.
+fn end_late_lookups(sessions: &mut Sessions<impl WithMqtt>) {
+    while let Some(&(until, token)) = sessions.frontends.mqtt().takeovers.lookups.front() {
+        let takeovers = &mut sessions.frontends.mqtt().takeovers;
+        let unsent = takeovers.rounds.get(&token).and_then(|round| round.unsent);
+        if unsent.is_some() && sessions.router.cx.env.now < until {
+            return sessions.router.cx.relay.schedule(until);
+        }
+        takeovers.lookups.pop_front();
+        unsent.into_iter().for_each(|claim| begin_round(sessions, token, claim, true));
+    }
+}
+
+fn send_lookup(
+    sessions: &mut Sessions<impl WithMqtt>,
+    to: ShardId,
+    token: u64,
+    lookup: Lookup,
+    claim: ClientIdClaim,
+) {
+    let env = &mut sessions.router.cx.env;
+    if to == env.me {
+        return lookup_from_shard(sessions, to, token, lookup, &claim.packed());
+    }
+    let batch = env.mesh(to);
+    let id_claim = batch.put(&claim.packed());
+    batch.push(Item::ClientId { token, lookup, id_claim });
+}
+
+pub(crate) fn lookup_from_shard(
+    sessions: &mut Sessions<impl WithMqtt>,
+    from: ShardId,
+    token: u64,
+    lookup: Lookup,
+    packed: &[u8],
+) {
+    let Some(claim) = ClientIdClaim::unpack(packed).next() else { return };
+    let directory = &mut sessions.frontends.mqtt().takeovers.directory;
+    let is_in_use = match lookup {
+        Lookup::Enter => directory.enter(claim.name),
+        Lookup::Ask => directory.has(claim.name),
+        Lookup::Leave => {
+            directory.leave(sessions.router.cx.env.now, claim.name);
+            return expire_directory(sessions);
+        }
+        Lookup::Answer { is_in_use } => {
+            begin_round(sessions, token, claim, is_in_use);
+            return end_late_lookups(sessions);
+        }
+    };
+    if token != 0 {
+        send_lookup(sessions, from, token, Lookup::Answer { is_in_use }, claim);
+    }
+}
+
+fn expire_directory(sessions: &mut Sessions<impl WithMqtt>) {
+    if let Some(at) = sessions.frontends.mqtt().takeovers.directory.expire(sessions.router.cx.env.now) {
+        sessions.router.cx.relay.schedule(at);
+    }
+}
+
+/// Sends a claim to all that may have a rival. After a late answer of the directory, a claim of this shard is
+/// sent again, outside its round.
+fn begin_round(sessions: &mut Sessions<impl WithMqtt>, token: u64, claim: ClientIdClaim, is_in_use: bool) {
+    let (cx, Mqtt { client_ids, takeovers, .. }) = (&mut sessions.router.cx, sessions.frontends.mqtt());
+    let (packed, mut nodes) = (claim.packed(), NodeSet::EMPTY);
+    let round = takeovers.rounds.get_mut(&token).filter(|round| round.unsent.is_some());
+    let (token, is_own) = match round {
+        Some(round) => {
+            round.unsent = None;
+            (token, matches!(round.asker, Asker::Slot(_)))
+        }
+        None if client_ids.get(claim.name).is_some_and(|(_, rank)| rank == claim.rank) => (0, true),
+        None => return,
+    };
+    for node in cx.env.nodes.connected().iter().filter(|_| is_own) {
         match cx.relay.send_client_ids(&mut cx.env, node, token, &packed) {
             Queued::Yes => nodes.insert(node),
             Queued::Full => cx.relay.uninformed.insert(node),
             Queued::Down => {}
         }
     }
-    cx.clients.set_deadline(&cx.env, slot, ROUND_TIME);
-    begin_round(sessions, token, Asker::Slot(slot), nodes, &packed);
+    ask_shards(sessions, token, (is_in_use, nodes), &packed);
 }
 
-fn begin_round(
+/// `asks_others`: the other shards get the claims. The round also waits for `nodes`.
+fn ask_shards(
     sessions: &mut Sessions<impl WithMqtt>,
     token: u64,
-    asker: Asker,
-    nodes: NodeSet,
+    (asks_others, nodes): (bool, NodeSet),
     packed: &[u8],
 ) {
     let env = &mut sessions.router.cx.env;
-    let shards = env.others();
+    let shards = if asks_others { env.others() } else { ShardSet::EMPTY };
     shards.iter().for_each(|shard| send(env, shard, token, false, packed));
     let awaits_will = await_will(sessions, token, packed);
-    sessions.frontends.mqtt().takeovers.rounds.insert(token, Round { asker, shards, nodes, awaits_will });
-    take_answer(sessions, token, &[], |_| {});
+    take_answer(sessions, token, &[], |round| {
+        (round.shards, round.nodes, round.awaits_will) = (shards, nodes, awaits_will);
+    });
 }
 
 pub(crate) fn claims_from_shard(
@@ -131,8 +249,7 @@ pub(crate) fn claims_from_shard(
     }
     let (rivals, own) = (compare(sessions, packed), sessions.router.cx.env.token());
     if rivals.is_empty() && await_will(sessions, own, packed) {
-        let (asker, shards, nodes) = (Asker::Shard(from, token), ShardSet::EMPTY, NodeSet::EMPTY);
-        let round = Round { asker, shards, nodes, awaits_will: true };
+        let round = Round { awaits_will: true, ..Round::new(Asker::Shard(from, token)) };
         sessions.frontends.mqtt().takeovers.rounds.insert(own, round);
     } else {
         send(&mut sessions.router.cx.env, from, token, true, &rivals);
@@ -164,6 +281,8 @@ pub(super) fn will_stored(sessions: &mut Sessions<impl WithMqtt>, name: Name) {
 /// Goes on with the rounds whose wills have had their time. The relay's timer drives it.
 pub(crate) fn lift_barriers(sessions: &mut Sessions<impl WithMqtt>) {
     outranked::check_outranked(sessions);
+    expire_directory(sessions);
+    end_late_lookups(sessions);
     while let Some(rounds) = sessions.frontends.mqtt().takeovers.barriers.take_due(sessions.router.cx.env.now)
     {
         for token in rounds {
@@ -193,7 +312,16 @@ pub(crate) fn claims_from_node(
         Role::Guest => {
             let (guest, rivals) = ((circuit.slot, circuit.id, frame.id), compare(sessions, packed));
             let token = sessions.router.cx.env.token();
-            begin_round(sessions, token, Asker::Node { guest, rivals }, NodeSet::EMPTY, packed);
+            sessions
+                .frontends
+                .mqtt()
+                .takeovers
+                .rounds
+                .insert(token, Round::new(Asker::Node { guest, rivals }));
+            match ClientIdClaim::unpack(packed).next().filter(|_| packed.len() == CLAIM_BYTES) {
+                Some(claim) => look_up(sessions, token, Lookup::Ask, claim),
+                None => ask_shards(sessions, token, (true, NodeSet::EMPTY), packed),
+            }
         }
         Role::Lane(at) => {
             if let Some(node) = sessions.router.cx.relay.node_of(at) {
@@ -210,7 +338,7 @@ fn compare(sessions: &mut Sessions<impl WithMqtt>, packed: &[u8]) -> Vec<u8> {
     for ClientIdClaim { name, rank } in ClientIdClaim::unpack(packed) {
         match sessions.frontends.mqtt().client_ids.get(name) {
             Some((slot, own)) if own < rank => outrank(sessions, slot, name, rank.connected_ms),
-            Some((_, own)) => ClientIdClaim { name, rank: own }.pack(&mut rivals),
+            Some((_, own)) => rivals.extend(ClientIdClaim { name, rank: own }.packed()),
             None => {}
         }
     }
@@ -282,6 +410,9 @@ pub(super) fn give_up_claim(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, 
     let name = name_of(&mut sessions.router.cx, slot);
     sessions.frontends.mqtt().client_ids.remove(name, slot);
     sessions.frontends.mqtt().takeovers.rounds.remove(&round);
+    if std::mem::take(&mut client_of(sessions, slot).is_listed) {
+        look_up(sessions, 0, Lookup::Leave, ClientIdClaim { name, rank: Rank { connected_ms: 0, lot: 0 } });
+    }
 }
 
 /// Sends the next page of claims to a node that may have missed some. The relay's timer drives it.
@@ -301,7 +432,7 @@ pub(crate) fn repeat_claims(sessions: &mut Sessions<impl WithMqtt>) {
     {
         let (mut packed, mut last) = (Vec::new(), None);
         for claim in client_ids.after(after).take(PAGE_CLAIMS) {
-            claim.pack(&mut packed);
+            packed.extend(claim.packed());
             last = Some(claim.name);
         }
         match last.map(|_| cx.relay.send_client_ids(&mut cx.env, node, 0, &packed)) {
@@ -324,6 +455,8 @@ fn send(env: &mut ShardEnv, to: ShardId, token: u64, is_answer: bool, packed: &[
 
 /// How long CONNACK waits for a node that may have failed.
 const ROUND_TIME: Duration = Duration::from_millis(500);
+/// How long a round waits for the directory.
+const LOOKUP_TIME: Duration = Duration::from_millis(100);
 /// Claims that are repeated at once, and the pause after them.
 const PAGE_CLAIMS: usize = 128;
 const PAGE_PAUSE: Duration = Duration::from_millis(2);

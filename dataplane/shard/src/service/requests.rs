@@ -6,7 +6,6 @@ use crate::service::held::Held;
 use crate::service::{Sessions, authorizer, procedures};
 use crate::session::request::{OwnedRequest, Request, Verb, name_of};
 use base::ids::RouteKind;
-use codec::wamp::Plain;
 use identity::Slot;
 use model::metrics::Counter;
 use router::broker::publish::{Batch, Publish};
@@ -148,8 +147,7 @@ impl<F: Frontends> Sessions<F> {
         let retain = retain.map(|ttl| Retention { ttl, backdating: None });
         let publish =
             Publish { publisher: slot, realm, topic, route, extra: &extra, request, exclude_me, retain };
-        let events = &mut [Plain { id: 0, payload: *payload }];
-        self.router.broker.publish(cx, &publish, Batch::Events(from, events));
+        self.router.broker.publish(cx, &publish, Batch::Event(from, *payload));
         if is_guarded {
             self.note_use(slot, RouteKind::Topic, topic, near);
         } else if near != guess {

@@ -17,6 +17,10 @@ use router::rules::SessionRules;
 use router::values::RealmIndex;
 use std::rc::Rc;
 
+/// Flipped in [`Session::unrestricted_at`] if only rate limits restrict the session. So they add no
+/// comparison to the messages of other sessions, and whatever resets that field ends this state too.
+const METERED: u32 = 1 << 31;
+
 impl<F: Frontends> Sessions<F> {
     /// The rules of a role in a realm and their version.
     pub(super) fn rules_of(&mut self, realm: RealmIndex, role: &str) -> (Rc<SessionRules>, u32) {
@@ -29,6 +33,13 @@ impl<F: Frontends> Sessions<F> {
     pub(crate) fn needs_check(&mut self, slot: Slot) -> bool {
         let Session { realm, unrestricted_at, .. } = *self.session(slot);
         unrestricted_at != self.router.cx.routes.realms[realm].rules.version
+    }
+
+    /// Whether a session that [needs checks](Self::needs_check) needs only those of rate limits.
+    #[inline]
+    pub(crate) fn is_metered(&mut self, slot: Slot) -> bool {
+        let Session { realm, unrestricted_at, .. } = *self.session(slot);
+        unrestricted_at != 0 && unrestricted_at ^ METERED == self.router.cx.routes.realms[realm].rules.version
     }
 
     /// Applies changed rules to a session.
@@ -54,8 +65,13 @@ impl<F: Frontends> Sessions<F> {
         let is_asked = self.router.cx.clients.session(slot).approvals().is_some();
         let is_traced = self.meta.traces.screens(self.router.cx.clients.session(slot).id);
         let waits = self.holds.is_busy(slot) || self.router.cx.clients.pipelines.has(slot);
-        if is_asked || is_traced || waits || self.rates(slot) != [0; 3] {
-            self.router.cx.clients.session(slot).unrestricted_at = 0;
+        let realm = self.session(slot).realm;
+        let has_rates = self.rates(realm) != [0; 3];
+        let session = self.session(slot);
+        if is_asked || is_traced || waits {
+            session.unrestricted_at = 0;
+        } else if has_rates && session.unrestricted_at != 0 {
+            session.unrestricted_at = session.rules_at ^ METERED;
         }
     }
 

@@ -51,7 +51,8 @@ pub(crate) struct Session {
     pub rules: Rc<SessionRules>,
     /// Version of the realm's rules from which `rules` were made.
     pub rules_at: u32,
-    /// The same version if `rules` never restrict PUBLISH, CALL, YIELD or ERROR; otherwise 0.
+    /// The same version if `rules` never restrict PUBLISH, CALL, YIELD or ERROR; otherwise 0. Its highest
+    /// bit is flipped if only rate limits do.
     pub unrestricted_at: u32,
     /// Messages to publish when the session ends, each with its scope, in the order in which they were added.
     pub testaments: Vec<(usize, Vec<u8>)>,

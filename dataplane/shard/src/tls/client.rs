@@ -5,8 +5,12 @@
 //! ([`ClientTls::held_bytes`]), and an idle connection holds no input.
 
 use super::offload::{Offload, SendKey};
+use super::tickets;
+use crossbeam_channel::Receiver;
+use rustls::crypto::tls13::OkmBlock;
+use rustls::pki_types::UnixTime;
 use rustls::server::ServerConnection;
-use rustls::{ProtocolVersion, ServerConfig};
+use rustls::{HandshakeKind, ProtocolVersion, ServerConfig, SupportedCipherSuite};
 use std::io::{BufRead, IoSlice, Write};
 use std::sync::Arc;
 
@@ -15,7 +19,7 @@ use std::sync::Arc;
 pub(crate) struct TlsIdentity {
     /// The client's certificate and those of its authorities (DER), the client's own first. Signed by an
     /// authority of the listener's `tls_authorities`, valid during the handshake, and the client has proved
-    /// that it holds the key. Empty if it showed none.
+    /// that it holds the key, or the ticket of a session in which it did. Empty if it showed none.
     pub certificates: Vec<Vec<u8>>,
     /// The host name that the client asked for (RFC 6066, 3).
     pub server_name: Option<String>,
@@ -37,6 +41,16 @@ pub(crate) enum TlsRefusal {
     Tls(#[from] rustls::Error),
 }
 
+/// What the shard must do after a send.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum AfterSend {
+    Nothing,
+    /// Offer the key to the kernel.
+    Offload,
+    /// Close the connection: it has reached its record limit.
+    End,
+}
+
 /// The node's end of a connection.
 #[derive(Debug)]
 pub(crate) struct ClientTls {
@@ -50,6 +64,12 @@ pub(crate) struct ClientTls {
     is_closed: bool,
     /// The client sent its last record, or the last one that is read.
     is_ended: bool,
+    /// When the handshake began.
+    began: UnixTime,
+    /// Records that the key may still encrypt. `None` with TLS 1.3, where rustls changes the key in time.
+    records_left: Option<u64>,
+    /// The connection was closed because output needed more records than were left.
+    is_exhausted: bool,
     offload: Offload,
 }
 
@@ -67,6 +87,9 @@ impl ClientTls {
             is_greeting: true,
             is_closed: false,
             is_ended: false,
+            began: config.time_provider.current_time().ok_or(rustls::Error::FailedToGetCurrentTime)?,
+            records_left: None,
+            is_exhausted: false,
             offload: Offload::Off,
         })
     }
@@ -87,6 +110,20 @@ impl ClientTls {
         self.is_ended
     }
 
+    /// The handshake has resumed an earlier session.
+    pub fn is_resumed(&self) -> bool {
+        self.connection.handshake_kind() == Some(HandshakeKind::Resumed)
+    }
+
+    pub fn is_tls13(&self) -> bool {
+        self.connection.protocol_version() == Some(ProtocolVersion::TLSv1_3)
+    }
+
+    /// The connection has reached the record limit of TLS 1.2, and is closed.
+    pub const fn is_exhausted(&self) -> bool {
+        self.is_exhausted
+    }
+
     /// Bytes of the handshake, or of an incomplete record, that this connection may hold.
     pub const fn held_bytes(&self) -> usize {
         if self.is_greeting { self.greeting_bytes } else { self.record.len() }
@@ -102,6 +139,9 @@ impl ClientTls {
         }
         if self.greeting_bytes == 0 && self.is_greeting && bytes.first().is_some_and(|kind| *kind != HELLO) {
             return Err(TlsRefusal::NoTls);
+        }
+        if self.is_greeting {
+            super::tickets::allow_verification();
         }
         let rest = self.finish_record(bytes, plain)?;
         let (whole, beginning) = rest.split_at(whole_records(rest)?);
@@ -156,10 +196,23 @@ impl ClientTls {
             }
             self.is_ended = state.peer_has_closed();
         }
-        if self.is_greeting && !self.connection.is_handshaking() {
-            (self.is_greeting, self.greeting_bytes) = (false, 0);
+        if self.is_greeting {
+            self.follow_greeting();
         }
         Ok(())
+    }
+
+    #[cold]
+    fn follow_greeting(&mut self) {
+        if self.connection.is_handshaking() {
+            return tickets::date_session(&mut self.connection, self.began);
+        }
+        (self.is_greeting, self.greeting_bytes) = (false, 0);
+        if let Some(SupportedCipherSuite::Tls12(suite)) = self.connection.negotiated_cipher_suite() {
+            // At the limit itself, rustls would discard all output without telling us.
+            self.records_left = Some(suite.common.confidentiality_limit.saturating_sub(OWN_RECORDS_MAX));
+            self.offload = Offload::Off;
+        }
     }
 
     /// Whether there is something to send. `has_output`: the client's queue is not empty.
@@ -183,9 +236,8 @@ impl ClientTls {
             self.is_closed = true;
             return;
         }
-        if !self.is_greeting {
-            self.offload = Offload::Off;
-        }
+        let is_before_offload = !self.is_greeting && !matches!(self.offload, Offload::Off);
+        let secret = if is_before_offload { self.secret_for_later() } else { None };
         if !self.is_closed && !self.is_greeting {
             let first = pieces.next().unwrap_or_default();
             let mut all = vec![];
@@ -193,14 +245,44 @@ impl ClientTls {
                 all.extend([first, second].into_iter().chain(pieces).map(IoSlice::new));
             }
             let bytes = all.iter().map(|piece| piece.len()).sum::<usize>().max(first.len());
-            out.reserve(sealed_bytes_max(bytes));
-            let mut writer = self.connection.writer();
-            // An error means that the connection has failed before, and its alert is all there is to send.
-            let _ = if all.is_empty() { writer.write(first) } else { writer.write_vectored(&all) };
+            if self.spend_records(bytes) {
+                out.reserve(sealed_bytes_max(bytes));
+                let mut writer = self.connection.writer();
+                // After an error the connection has failed, and its alert is all there is to send.
+                let _ = if all.is_empty() { writer.write(first) } else { writer.write_vectored(&all) };
+            }
         }
+        let start = out.len();
         while self.connection.wants_write() {
             self.connection.write_tls(out).expect("writing to a vector cannot fail");
         }
+        if let Some(secret) = secret.filter(|_| out.len() - start <= FIRST_SEND_BYTES_MAX) {
+            self.offload = Offload::Sending { secret, records: count_records(&out[start..]) };
+        }
+    }
+
+    /// Counts the records for so much output. If too few are left, closes the connection and returns false.
+    #[inline]
+    fn spend_records(&mut self, bytes: usize) -> bool {
+        let Some(left) = self.records_left else { return true };
+        self.records_left = left.checked_sub(bytes.div_ceil(RECORD_PLAIN_BYTES) as u64);
+        if self.records_left.is_none() {
+            (self.is_exhausted, self.is_ended) = (true, true);
+            self.close();
+        }
+        !self.is_exhausted
+    }
+
+    /// The socket has taken the result of the last [`ClientTls::seal`].
+    #[inline]
+    pub fn sent(&mut self) -> AfterSend {
+        if !matches!(self.offload, Offload::Sending { .. }) {
+            return if self.is_exhausted { AfterSend::End } else { AfterSend::Nothing };
+        }
+        if let Offload::Sending { secret, records } = std::mem::replace(&mut self.offload, Offload::Off) {
+            self.offload = Offload::Wanted { secret, records_sent: records };
+        }
+        AfterSend::Offload
     }
 
     /// Queues the last record (`close_notify`). Returns false if it was queued before.
@@ -218,31 +300,48 @@ impl ClientTls {
             return None;
         }
         let certificates = self.connection.peer_certificates().unwrap_or_default();
-        let has_exporter = self.connection.protocol_version() == Some(ProtocolVersion::TLSv1_3);
         let export = || self.connection.export_keying_material([0; 32], EXPORTER_LABEL, None).ok();
         Some(TlsIdentity {
             certificates: certificates.iter().map(|certificate| certificate.to_vec()).collect(),
             server_name: self.connection.server_name().map(str::to_owned),
-            exporter: if has_exporter { export() } else { None },
+            exporter: if self.is_tls13() { export() } else { None },
         })
     }
 }
 
 /// Kernel TLS.
 impl ClientTls {
-    /// The handshake is over, and the kernel has not been offered the key yet.
-    pub const fn wants_offload(&self) -> bool {
-        !self.is_greeting && matches!(self.offload, Offload::Wanted(_))
+    /// The kernel can be offered the key now: the handshake is over, and no ticket waits to be sent.
+    pub fn wants_offload(&self) -> bool {
+        !self.is_greeting && matches!(self.offload, Offload::Wanted { .. }) && !self.connection.wants_write()
     }
 
-    /// The key for the kernel, once. `None` with TLS 1.2, or if rustls has used it. The client's last
-    /// handshake message proves that it got all of ours, so none of them is still on its way into the socket.
+    /// The key for the kernel, once. `None` with TLS 1.2, if rustls has changed it, or if records of rustls
+    /// are not in the socket yet. The client's last handshake message proves that it got all of ours.
     pub fn take_key(&mut self) -> Option<SendKey> {
-        if !self.wants_offload() || self.has_own_records() {
+        if !self.wants_offload() {
             return None;
         }
-        let Offload::Wanted(secret) = std::mem::replace(&mut self.offload, Offload::Off) else { return None };
-        SendKey::derive(self.connection.negotiated_cipher_suite()?.tls13()?, &secret.try_recv().ok()?)
+        let offload = std::mem::replace(&mut self.offload, Offload::Off);
+        let Offload::Wanted { secret, records_sent } = offload else { return None };
+        if self.is_closed || self.has_own_records() {
+            return None;
+        }
+        let suite = self.connection.negotiated_cipher_suite()?.tls13()?;
+        SendKey::derive(suite, &secret.try_recv().ok()?, records_sent)
+    }
+
+    /// rustls is about to seal records. Returns the secret if the kernel can take over after them: they are
+    /// the first under the key, and rustls has no key update to answer.
+    #[cold]
+    fn secret_for_later(&mut self) -> Option<Receiver<OkmBlock>> {
+        let offload = std::mem::replace(&mut self.offload, Offload::Off);
+        let Offload::Wanted { secret, records_sent: 0 } = offload else { return None };
+        let before = self.connection.process_new_packets().ok()?.tls_bytes_to_write();
+        // Queues the answer to a key update, if there is one.
+        let _nothing = self.connection.writer().write(&[]).ok()?;
+        let after = self.connection.process_new_packets().ok()?.tls_bytes_to_write();
+        (before == after && !self.is_closed).then_some(secret)
     }
 
     /// The kernel has taken the key. Its usage limit is stated in full records, but bounds the blocks that
@@ -250,7 +349,8 @@ impl ClientTls {
     pub fn offloaded(&mut self) {
         let suite = self.connection.negotiated_cipher_suite().and_then(|suite| suite.tls13());
         let records = suite.map_or(0, |suite| suite.common.confidentiality_limit);
-        self.offload = Offload::On { bytes_left: records.saturating_mul(RECORD_PLAIN_BYTES as u64) };
+        let bytes_max = records.saturating_mul(RECORD_PLAIN_BYTES as u64);
+        self.offload = Offload::On { bytes_left: bytes_max.saturating_sub(FIRST_SEND_BYTES_MAX as u64) };
     }
 
     pub const fn is_offloaded(&self) -> bool {
@@ -298,6 +398,14 @@ fn whole_records(bytes: &[u8]) -> Result<usize, TlsRefusal> {
     Ok(end)
 }
 
+fn count_records(mut sealed: &[u8]) -> u64 {
+    let mut records = 0;
+    while let Some(length) = record_bytes(sealed).expect("rustls makes valid records") {
+        (records, sealed) = (records + 1, &sealed[length..]);
+    }
+    records
+}
+
 /// The first byte of a client that speaks TLS: a record of the handshake (RFC 8446, 5.1).
 pub(crate) const HELLO: u8 = 22;
 /// The content of the last record (RFC 8446, 6.1).
@@ -308,6 +416,10 @@ const RECORD_PLAIN_BYTES: usize = 1 << 14;
 const RECORD_PAYLOAD_MAX: usize = RECORD_PLAIN_BYTES + 2_048;
 /// More than any cipher suite adds to a record.
 const RECORD_EXCESS: usize = 64;
+/// More records than rustls makes by itself under a key of TLS 1.2: Finished and alerts.
+const OWN_RECORDS_MAX: u64 = 16;
+/// Most bytes that rustls may send under a key that the kernel gets afterwards.
+const FIRST_SEND_BYTES_MAX: usize = 32 << 20;
 /// Most bytes of a client's handshake. A chain of certificates has a few KiB.
 const GREETING_BYTES_MAX: usize = 32 << 10;
 const EXPORTER_LABEL: &[u8] = b"EXPORTER-Channel-Binding";

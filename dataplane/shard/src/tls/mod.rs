@@ -2,3 +2,4 @@
 
 pub(crate) mod client;
 pub(crate) mod offload;
+pub(crate) mod tickets;

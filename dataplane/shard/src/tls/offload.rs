@@ -3,18 +3,21 @@
 //! rustls gives out keys only by giving up the connection, which would leave no way back if the kernel
 //! refuses them. So the sending key is derived from the secret that rustls reports to a [`KeyLog`].
 //!
-//! Invariant: only one of rustls and the kernel ever sends a record under that key, or a nonce would repeat.
+//! Invariant: the kernel continues with the sequence number after rustls's last record, and rustls sends none
+//! from then on. Otherwise a nonce would repeat.
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 use rustls::crypto::tls13::OkmBlock;
 use rustls::{CipherSuite, KeyLog, ServerConfig, Tls13CipherSuite};
 use std::sync::Arc;
 
-/// A TLS 1.3 key under which no record was sent yet.
+/// The TLS 1.3 key of what a connection sends.
 pub struct SendKey {
     pub suite: CipherSuite,
     pub key: OkmBlock,
     pub iv: OkmBlock,
+    /// The sequence number of the next record.
+    pub sequence: u64,
 }
 
 /// Whether the shard or the kernel encrypts a connection's output.
@@ -23,7 +26,10 @@ pub(super) enum Offload {
     /// rustls does.
     Off,
     /// The kernel is offered the key after the handshake, which yields its secret.
-    Wanted(Receiver<OkmBlock>),
+    Wanted { secret: Receiver<OkmBlock>, records_sent: u64 },
+    /// rustls has sealed the first records, such as a ticket. The offer waits until the socket has them, or
+    /// the kernel would encrypt them again.
+    Sending { secret: Receiver<OkmBlock>, records: u64 },
     /// The kernel does, until the key has reached its usage limit.
     On { bytes_left: u64 },
     /// The kernel was given the last record.
@@ -36,13 +42,13 @@ impl Offload {
         let (sender, secret) = bounded(1);
         let mut config = config.clone();
         config.key_log = Arc::new(SecretSender(sender));
-        (Self::Wanted(secret), Arc::new(config))
+        (Self::Wanted { secret, records_sent: 0 }, Arc::new(config))
     }
 }
 
 impl SendKey {
     /// RFC 8446, 7.3.
-    pub(super) fn derive(suite: &Tls13CipherSuite, secret: &OkmBlock) -> Option<Self> {
+    pub(super) fn derive(suite: &Tls13CipherSuite, secret: &OkmBlock, sequence: u64) -> Option<Self> {
         let expander = suite.hkdf_provider.expander_for_okm(secret);
         let expand = |label: &[u8], length: usize| {
             let mut block = [0; OkmBlock::MAX_LEN];
@@ -51,7 +57,7 @@ impl SendKey {
             Some(OkmBlock::new(output))
         };
         let key = expand(b"tls13 key", suite.aead_alg.key_len())?;
-        Some(Self { suite: suite.common.suite, key, iv: expand(b"tls13 iv", 12)? })
+        Some(Self { suite: suite.common.suite, key, iv: expand(b"tls13 iv", 12)?, sequence })
     }
 }
 

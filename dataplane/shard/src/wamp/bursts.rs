@@ -1,4 +1,4 @@
-//! Bursts: messages of one session that came together and differ only in id and payload.
+//! Bursts: messages of one session that came together and have no options.
 //!
 //! Invariant: clients get what they would get if the messages were handled one by one. They are, wherever
 //! anything is unusual.
@@ -13,24 +13,24 @@ use codec::wamp::{Dict, Plain};
 use identity::Slot;
 use model::metrics::Counter;
 use router::broker::publish::{Batch, Publish};
+use router::routes::series::SeriesRoutes;
 
 pub(super) fn handle_burst(
     sessions: &mut Sessions<impl Frontends>,
     slot: Slot,
     code: u64,
-    uri: &str,
     burst: &mut [Plain<'_>],
 ) {
     let cx = &mut sessions.router.cx;
     cx.env.metrics.add(Counter::MessagesReceived, burst.len() as u64);
     let from = cx.clients.at(slot).serializer;
     let done = match code {
-        code::PUBLISH => request_burst(sessions, slot, RouteKind::Topic, uri, burst),
-        code::CALL => request_burst(sessions, slot, RouteKind::Procedure, uri, burst),
+        code::PUBLISH => request_burst(sessions, slot, burst, publish_burst),
+        code::CALL => request_burst(sessions, slot, burst, call_burst),
         _ => sessions.router.dealer.answer_burst(cx, slot, from, burst),
     };
     let options = &Dict::empty(from);
-    for Plain { id, payload } in &burst[done..] {
+    for Plain { id, uri, payload } in &burst[done..] {
         if !sessions.router.cx.clients.has_session(slot) {
             return;
         }
@@ -46,42 +46,63 @@ pub(super) fn handle_burst(
     sessions.settle();
 }
 
-/// Returns how many requests were handled: all or none.
-fn request_burst(
-    sessions: &mut Sessions<impl Frontends>,
+/// Returns how many of the first requests `handle` has handled.
+#[inline(always)]
+fn request_burst<F: Frontends>(
+    sessions: &mut Sessions<F>,
     slot: Slot,
-    kind: RouteKind,
-    uri: &str,
     burst: &mut [Plain<'_>],
+    handle: impl FnOnce(&mut Sessions<F>, Slot, &mut [Plain<'_>]) -> usize,
 ) -> usize {
-    if !sessions.may_use(slot, kind, uri) {
-        return 0;
-    }
-    let cx = &mut sessions.router.cx;
-    let from = cx.clients.at(slot).serializer;
-    let session = cx.clients.session(slot);
-    let (realm, strict, last) = (session.realm, session.strict, session.last_request);
+    let session = sessions.session(slot);
+    let (strict, last) = (session.strict, session.last_request);
     if strict && (session.may_skip_ids || burst.iter().zip(last + 1..).any(|(plain, id)| plain.id != id)) {
         return 0;
     }
-    let mut near = if kind == RouteKind::Topic { session.last_topic } else { session.last_procedure };
-    let is_done = match kind {
-        RouteKind::Topic => {
-            let Some(route) = cx.routes.topic_near(&mut cx.env, realm, uri, &mut near) else { return 0 };
-            let publish = Publish::new(slot, realm, uri, route);
-            sessions.router.broker.publish(cx, &publish, Batch::Events(from, burst));
-            true
+    let done = handle(sessions, slot, burst);
+    if strict {
+        sessions.session(slot).last_request += done as u64;
+    }
+    done
+}
+
+/// Publishes one series after the other, up to a topic that is refused.
+fn publish_burst(sessions: &mut Sessions<impl Frontends>, slot: Slot, burst: &mut [Plain<'_>]) -> usize {
+    let (from, session) = (sessions.conn(slot).serializer, sessions.session(slot));
+    let (realm, rights) = (session.realm, session.rights.as_ref().map(|rights| rights.number));
+    let (mut done, mut near, mut routes) = (0, session.last_topic, SeriesRoutes::new());
+    while let Some(&Plain { uri, payload, .. }) = burst.get(done)
+        && (rights.is_none() || sessions.may_use(slot, RouteKind::Topic, uri))
+        && let cx = &mut sessions.router.cx
+        && let Some(route) = cx.routes.topic_near(&mut cx.env, realm, uri, &mut near)
+    {
+        let next = cx.routes.series(realm, near, rights, &burst[done..], &mut routes);
+        let batch = match &mut burst[done..][..routes.len()] {
+            [_] => Batch::Event(from, payload),
+            series => Batch::Events(from, series, &routes),
+        };
+        sessions.router.broker.publish(cx, &Publish::new(slot, realm, uri, route), batch);
+        done += routes.len();
+        if rights.is_some() || done == burst.len() {
+            sessions.note_use(slot, RouteKind::Topic, uri, near);
         }
-        RouteKind::Procedure => {
-            sessions.router.dealer.call_burst(cx, (slot, from), (realm, uri), burst, &mut near)
-        }
-    };
-    if !is_done {
+        near = next.unwrap_or(near);
+    }
+    done
+}
+
+/// Handles all calls or none.
+fn call_burst(sessions: &mut Sessions<impl Frontends>, slot: Slot, burst: &mut [Plain<'_>]) -> usize {
+    let uri = burst[0].uri;
+    if !sessions.may_use(slot, RouteKind::Procedure, uri) {
         return 0;
     }
-    if strict {
-        cx.clients.session(slot).last_request += burst.len() as u64;
+    let (from, session) = (sessions.conn(slot).serializer, sessions.session(slot));
+    let (realm, mut near) = (session.realm, session.last_procedure);
+    let router = &mut sessions.router;
+    if !router.dealer.call_burst(&mut router.cx, (slot, from), (realm, uri), burst, &mut near) {
+        return 0;
     }
-    sessions.note_use(slot, kind, uri, near);
+    sessions.note_use(slot, RouteKind::Procedure, uri, near);
     burst.len()
 }

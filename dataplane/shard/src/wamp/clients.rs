@@ -60,7 +60,11 @@ pub(crate) fn send_burst(
 ) {
     let code = if registration.is_some() { code::INVOCATION } else { code::RESULT };
     let serializer = conns.at(slot).serializer;
-    conns.push_burst(env, slot, &Burst { serializer, code, before: None, after: registration, messages });
+    conns.push_burst(
+        env,
+        slot,
+        &Burst { serializer, code, before: None, after: registration, names_topics: false, messages },
+    );
 }
 
 #[inline]

@@ -5,7 +5,7 @@ use crate::service::Sessions;
 use crate::service::frontends::Frontends;
 use crate::service::held::Fate;
 use crate::session::request::{Request, Verb};
-use crate::wamp::{authenticating, bursts, ending, login, refused, requests, sequence};
+use crate::wamp::{authenticating, bursts, ending, login, metered, refused, requests, sequence};
 use base::uri::wamp;
 use codec::wamp::{Dict, Message, Payload, Plain, Traffic, decode, take_traffic};
 use identity::Slot;
@@ -22,8 +22,10 @@ pub(crate) fn handle_message(sessions: &mut Sessions<impl Frontends>, slot: Slot
 pub(crate) fn handle_messages(sessions: &mut Sessions<impl Frontends>, slot: Slot, batch: &[&[u8]]) -> usize {
     let Conn { phase, serializer, .. } = *sessions.conn(slot);
     if phase == Phase::Open
-        && !sessions.needs_check(slot)
-        && let count @ 1.. = take_traffic(serializer, batch, Unrestricted { sessions, slot })
+        && let count @ 1.. = match sessions.needs_check(slot) {
+            false => take_traffic(serializer, batch, Unrestricted { sessions, slot }),
+            true => metered::take_metered(sessions, slot, serializer, batch),
+        }
     {
         return count;
     }
@@ -181,14 +183,14 @@ fn rare_request(
 }
 
 /// The established session in `slot`, whose rules restrict none of these messages.
-struct Unrestricted<'s, F> {
-    sessions: &'s mut Sessions<F>,
-    slot: Slot,
+pub(super) struct Unrestricted<'s, F> {
+    pub sessions: &'s mut Sessions<F>,
+    pub slot: Slot,
 }
 
 impl<F: Frontends> Traffic for Unrestricted<'_, F> {
-    fn burst(self, code: u64, uri: &str, burst: &mut [Plain<'_>]) {
-        bursts::handle_burst(self.sessions, self.slot, code, uri, burst);
+    fn burst(self, code: u64, burst: &mut [Plain<'_>]) {
+        bursts::handle_burst(self.sessions, self.slot, code, burst);
     }
 
     #[inline]

@@ -6,6 +6,7 @@ pub(crate) mod clients;
 pub(crate) mod ending;
 pub(crate) mod login;
 pub(crate) mod messages;
+mod metered;
 pub(crate) mod refused;
 mod requests;
 mod roles;

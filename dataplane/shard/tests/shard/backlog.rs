@@ -61,6 +61,22 @@ fn queues_to_other_nodes_have_their_part_of_the_memory() {
 }
 
 #[test]
+fn a_large_event_takes_its_memory_once_for_all_nodes() {
+    let mut rig = Rig::cluster(&[1; 6], |config| config.memory_max = MEMORY / 4);
+    let publisher = connect(&mut rig, 0, &[HELLO]);
+    let others: Vec<usize> = (1..6).map(|node| subscriber(&mut rig, node, "com.example.all")).collect();
+    let large = format!("[16,1,{{}},\"com.example.all\",[\"{}\"]]", "x".repeat(50 << 10));
+    rig.receive(publisher, &frames(&[&large]));
+    assert_eq!(rig.gauge(0, Gauge::RelayQueuedBytes) / (50 << 10), 1);
+    rig.run();
+    for at in others {
+        assert_eq!(events(&mut rig, at), 1);
+    }
+    assert_eq!(rig.gauge(0, Gauge::RelayQueuedBytes), 0);
+    rig.check_empty();
+}
+
+#[test]
 fn one_frame_fits_whatever_its_length() {
     let mut rig = Rig::cluster(&[1, 1], |config| config.memory_max = 32 << 10);
     let publisher = connect(&mut rig, 0, &[HELLO]);

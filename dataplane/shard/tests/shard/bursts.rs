@@ -66,6 +66,7 @@ fn run(seed: u64, together: bool) -> (Vec<Vec<u8>>, [u64; 5]) {
     });
     let (realm, usual) = (["realm1", "strict"][seed as usize % 2], SERIALIZERS[seed as usize % 3]);
     let mut clients: Vec<_> = (0..4).map(|_| Client::join(&mut rig, &mut rng, realm, usual)).collect();
+    let is_varied = seed % 4 >= 2;
     // Client 0 is the callee.
     let (mut called, mut answered) = (0, 0);
     for step in 0..30 {
@@ -82,10 +83,17 @@ fn run(seed: u64, together: bool) -> (Vec<Vec<u8>>, [u64; 5]) {
             *id += u64::from(rng.u32(..3_000) > 0);
             let options = match (code, rng.u8(..40)) {
                 (32, ..4) => json!({"match": "prefix"}),
+                (32, _) if is_varied => json!({"match": "prefix"}),
                 (16 | 48, 0) => json!({"timeout": 9_000, "exclude_me": false}),
                 _ => json!({}),
             };
-            let uri = if rng.u8(..40) > 0 { "a.b" } else { "a.c" };
+            let uri = match (code, rng.u8(..40)) {
+                (_, 0) => "a.c",
+                (16, 1..) if is_varied => {
+                    ["a.b", "a.b.1", "a.b.22", "a.b.\"é\"", "a.b.of.a.long.name.in.a.str8"][rng.usize(..5)]
+                }
+                _ => "a.b",
+            };
             called += u64::from(code == 48 && uri == "a.b" && called - answered < 100);
             let id = if code == 70 { answered } else { client.requests };
             let mut message = vec![json!(code), json!(id), options];

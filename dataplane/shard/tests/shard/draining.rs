@@ -344,3 +344,17 @@ fn many_publications_that_a_lost_node_does_not_acknowledge_are_answered_over_sev
         }
     }
 }
+
+#[test]
+fn sessions_are_shed_at_a_pace_and_callees_last() {
+    let mut world = World::new(&PLACES[0], "strict");
+    let all = Vec::from_iter((0..6).map(|_| world.join(false)));
+    world.register(all[2], "com.example.needed", json!({}));
+    world.rig.feed(&FeedDown::Shed { interval: Duration::from_millis(50) });
+    for count in 1..=all.len() {
+        world.rig.pass(Duration::from_millis(if count == 1 { 0 } else { 50 }));
+        world.rig.run();
+        let told = Vec::from_iter(all.iter().filter(|who| is_told(&world.rig, world.links[**who])));
+        assert_eq!((told.len(), told.contains(&&all[2])), (count, count == all.len()));
+    }
+}

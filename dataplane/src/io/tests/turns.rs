@@ -52,7 +52,7 @@ impl Bench {
 
     fn set_up(shards: usize, mode: Mode, features: Features, config: &Config) -> Self {
         let AllBound { mut sockets, places } =
-            bind_all(&config.listeners, shards, 0, |_| false).expect("bound");
+            bind_all(&config.listeners, shards, 0, |_| false, vec![]).expect("bound");
         let wakers: Vec<_> = (0..shards).map(|_| Waker::new().expect("waker")).collect();
         let (up_sender, up) = bounded(1);
         let mut down = Vec::new();

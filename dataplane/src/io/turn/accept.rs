@@ -34,16 +34,12 @@ impl<M: Machine> Turn<M> {
                 }
             }
         }
-        if self.accepting == Accepting::Yes {
-            self.arm_accepts()
-        } else {
-            self.close_listener(index);
-            Ok(())
-        }
+        self.close_listener(index);
+        self.arm_accepts()
     }
 
     pub(super) fn on_connection(&mut self, listener: usize, fd: OwnedFd) -> io::Result<()> {
-        let origin = if self.accepting == Accepting::Yes { origin_of(&fd) } else { None };
+        let origin = if self.listeners[listener].is_closing { None } else { origin_of(&fd) };
         let Some(origin) = origin else { return self.ring.close(fd) };
         let id = self.conns.insert(fd);
         if self.machine.accept(self.now, id, listener, origin) {
@@ -80,22 +76,26 @@ impl<M: Machine> Turn<M> {
         self.arm_accepts()
     }
 
-    /// Closes the listeners, so the kernel refuses new connections.
-    pub(super) fn stop_accepting(&mut self) -> io::Result<()> {
-        self.accepting = Accepting::Over;
+    /// Closes the listeners for clients, or all. The kernel then refuses new connections, unless the sockets
+    /// are kept for the next data plane.
+    pub(super) fn stop_accepting(&mut self, are_all: bool) -> io::Result<()> {
         for index in 0..self.listeners.len() {
-            if self.listeners[index].armed {
-                self.ring.cancel(Token::new(Op::Accept, index as u32, 0), Token::NOTHING)?;
-            } else {
+            let listener = &mut self.listeners[index];
+            if listener.socket.as_ref().is_some_and(|socket| are_all || socket.is_for_clients) {
+                listener.is_closing = true;
+                if listener.armed {
+                    self.ring.cancel(Token::new(Op::Accept, index as u32, 0), Token::NOTHING)?;
+                }
                 self.close_listener(index);
             }
         }
         Ok(())
     }
 
-    pub(super) fn close_listener(&mut self, index: usize) {
-        if !self.listeners[index].armed {
-            self.listeners[index].socket = None;
+    fn close_listener(&mut self, index: usize) {
+        let listener = &mut self.listeners[index];
+        if listener.is_closing && !listener.armed {
+            listener.socket = None;
         }
     }
 }

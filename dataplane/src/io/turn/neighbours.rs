@@ -38,7 +38,10 @@ impl<M: Machine> Turn<M> {
         let mut batches = 0;
         for from in ready.iter() {
             let (machine, now) = (&mut self.machine, self.now);
-            batches += self.mesh.take(from, TURN_BATCHES_MAX, |batch| machine.mesh_in(now, from, batch));
+            batches += self.mesh.take(from, TURN_BATCHES_MAX, |batch| {
+                machine.mesh_in(now, from, batch);
+                machine.surplus_batch()
+            });
         }
         for (shard, wake) in self.mesh.waiting_senders() {
             self.wake(shard, wake)?;
@@ -54,6 +57,7 @@ impl<M: Machine> Turn<M> {
                 full = full.with(to);
                 continue;
             }
+            self.machine.refill_batches(|| self.mesh.take_returned());
             let batch = self.machine.take_batch(to);
             self.machine.metrics_mut().count(Counter::MeshBatches);
             self.machine.metrics_mut().count(Counter::MeshBatchesSent);
@@ -105,7 +109,7 @@ impl<M: Machine> Turn<M> {
                 }
             };
             let snapshot = matches!(down, FeedDown::Snapshot(_));
-            let drain = matches!(down, FeedDown::Drain);
+            let (drain, shed) = (matches!(down, FeedDown::Drain), matches!(down, FeedDown::Shed { .. }));
             let long = match &down {
                 FeedDown::Answers(answers) => !matches!(answers[..], [model::uplink::Answer::Order { .. }]),
                 FeedDown::Snapshot(_) | FeedDown::Delta(_) | FeedDown::Routes { .. } => true,
@@ -116,8 +120,8 @@ impl<M: Machine> Turn<M> {
                 self.count_time();
             }
             self.machine.feed(self.now, down);
-            if drain {
-                self.stop_accepting()?;
+            if drain || shed {
+                self.stop_accepting(drain)?;
             } else if snapshot && self.accepting == Accepting::NotYet {
                 self.start_accepting()?;
             }

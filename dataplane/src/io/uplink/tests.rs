@@ -61,7 +61,10 @@ impl Bench {
                 shards,
                 version: "9.9".to_owned(),
                 listeners: vec![("rawsocket".to_owned(), "127.0.0.1:7".to_owned())],
-                drain_timeout: Duration::from_secs(3_600),
+                drain: crate::uplink::DrainSettings {
+                    timeout: Duration::from_secs(3_600),
+                    ..Default::default()
+                },
             },
             shards: feeds.into_iter().map(|feed| (feed, Waker::new().unwrap())).collect(),
             feed_up: reports,

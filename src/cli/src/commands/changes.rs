@@ -5,6 +5,7 @@ use model::config::Config;
 use procedures::table::{ReloadConfig, RestartData, ShowStatus};
 use procedures::types::{Leftovers, NeedsRestart, Reloaded, Setting, Status};
 use serde_json::json;
+use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 pub fn reload(config: &Config) -> Output {
@@ -22,8 +23,14 @@ pub fn restart_data(config: &Config) -> Output {
     let (old, started) = (call(config, RestartData {})?, Instant::now());
     let mut last = Status::default();
     while started.elapsed() < config.timeouts.drain + START_MAX {
-        // The node may be too busy to answer for a moment.
-        last = call(config, ShowStatus {}).unwrap_or(last);
+        match call(config, ShowStatus {}) {
+            Ok(status) => last = status,
+            Err(OperatorError::NoNode { source, .. }) if source.kind() == ErrorKind::ConnectionRefused => {
+                return Err(OperatorError::Refused("the node has stopped in the meantime".into()));
+            }
+            // The node may be too busy to answer for a moment.
+            Err(_) => {}
+        }
         if let Some(data) = last.data_plane.as_ref().filter(|data| last.ready && data.epoch != old.epoch) {
             let (pid, shards, seconds) = (data.pid, data.shards, started.elapsed().as_secs_f64());
             let text = format!("data plane {pid} serves with {shards} shards, after {seconds:.1} s\n");

@@ -41,6 +41,11 @@ impl Claims {
         }
     }
 
+    /// False if the node is not connected, or [`Claims::peer_up`] found no room for it.
+    pub fn is_peer(&self, node: NodeId) -> bool {
+        self.exchange.peers.contains_key(&node)
+    }
+
     /// True when all claims that the peer had when it connected are known here.
     pub fn is_synced_with(&self, node: NodeId) -> bool {
         let Some(peer) = self.exchange.peers.get(&node) else { return false };
@@ -111,7 +116,7 @@ impl Claims {
     }
 
     /// Requests the map of a new node, from itself or, if it is not linked, from another peer.
-    pub(super) fn ask_about(&mut self, node: NodeId) {
+    pub(crate) fn ask_about(&mut self, node: NodeId) {
         let peer = if self.exchange.peers.contains_key(&node) { Some(node) } else { self.next_peer() };
         if let Some(peer) = peer {
             self.send_heads(peer, true);

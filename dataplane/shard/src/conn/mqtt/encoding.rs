@@ -1,6 +1,6 @@
 //! Writes runs of PUBLISH packets. A run is encoded once for all receivers that get it in the same form.
 
-use crate::conn::delivery::SHARE_BYTES_MIN;
+use crate::conn::delivery::for_many;
 use crate::conn::mqtt::window::id_after;
 use crate::conn::outbound::Outbound;
 use codec::mqtt::{Hop, Publish, Qos, Version};
@@ -98,8 +98,7 @@ impl Encodings {
     fn encode(&mut self, pool: &mut Pool, form: Form, packets: &Packets<'_>) -> usize {
         let (mut bytes, first) = (pool.buffer(), self.ids_at.len());
         packets.write(&mut bytes, |at| self.ids_at.push(at));
-        let is_shared = bytes.len() >= SHARE_BYTES_MIN;
-        let bytes = if is_shared { Segment::Shared(pool.share(bytes)) } else { Segment::Owned(bytes) };
+        let bytes = for_many(pool, bytes);
         self.forms.push(Encoded { form, bytes, id: packets.head.id, first });
         self.forms.len() - 1
     }

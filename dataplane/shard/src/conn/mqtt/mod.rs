@@ -44,6 +44,8 @@ pub(crate) struct MqttConn {
     /// `None` while a TCP connection is between two packets, and while input is being handled.
     pub input: Option<Box<Input>>,
     pub client_id: Box<str>,
+    /// The home shard of its client id counts it.
+    pub is_listed: bool,
     pub clean_start: bool,
     /// Its filters have No Local and Retain As Published, for which its version cannot ask.
     pub is_bridge: bool,

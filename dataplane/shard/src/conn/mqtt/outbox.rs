@@ -4,12 +4,12 @@ use crate::conn::conns::Conns;
 use crate::conn::delivery::RECEIVER_NS;
 use crate::conn::mqtt::answers;
 use crate::conn::mqtt::flow::{Notice, Step};
-use crate::conn::mqtt::outlet::{Outlet, PreparedRun, Sending};
+use crate::conn::mqtt::outlet::{Outlet, PreparedRun, PreparedSeries, Sending};
 use codec::mqtt::{Ack, Error, Kind, Qos, Reason};
 use identity::Slot;
 use model::metrics::Counter;
 use router::env::ShardEnv;
-use router::values::delivery::{Message, Receiver, Run};
+use router::values::delivery::{Delivery, Message, Receiver, Run, Short};
 use std::collections::BTreeSet;
 
 /// A client with fewer queued bytes has room for messages that can wait elsewhere.
@@ -41,20 +41,52 @@ pub(crate) fn deliver_run<const RETAINED: bool>(
             continue;
         }
         let sending = Sending { qos, retain, identifiers: &identifiers, ..Sending::default() };
-        with_outlet(conns, env, slot, |outlet| {
-            if RETAINED {
-                outlet.send_retained(&prepared, &sending);
-            } else {
-                outlet.send(&prepared, &sending);
-            }
-            clients += 1;
-        });
+        with_outlet(
+            conns,
+            env,
+            slot,
+            #[inline(always)]
+            |outlet| {
+                if RETAINED {
+                    outlet.send_retained(&prepared, &sending);
+                } else {
+                    outlet.send(&prepared, &sending);
+                }
+                clients += 1;
+            },
+        );
     }
     conns.post.identifiers = identifiers;
     conns.post.encodings.clear(&mut env.pool);
     let counter = if RETAINED { Counter::EventsReplayed } else { Counter::Events };
     env.metrics.add(counter, (clients * run.payloads.len()) as u64);
     env.budget.spend((clients + run.payloads.len()) * RECEIVER_NS);
+}
+
+/// See [`Clients::series`](router::context::Clients::series).
+pub(crate) fn deliver_series(
+    conns: &mut Conns,
+    env: &mut ShardEnv,
+    series: &[Short<'_>],
+    receivers: &[Receiver],
+) {
+    let (mut prepared, mut clients) = (PreparedSeries::new(series, receivers.len() > 1), 0);
+    for matching in receivers.chunk_by(|one, other| one.slot == other.slot) {
+        let mut is_sent = false;
+        if matching.iter().all(|receiver| receiver.wanted.identifier == 0) {
+            with_outlet(conns, env, matching[0].slot, |outlet| is_sent = outlet.send_series(&mut prepared));
+        }
+        clients += usize::from(is_sent);
+        for &Short { topic, payload } in if is_sent { &[] } else { series } {
+            let run = Run { topic, delivery: &Delivery::default(), payloads: &[payload] };
+            deliver_run::<false>(conns, env, &run, matching);
+        }
+    }
+    prepared.end(&mut env.pool);
+    for counter in [Counter::Events, Counter::MessagesSent, Counter::MqttSent0] {
+        env.metrics.add(counter, (clients * series.len()) as u64);
+    }
+    env.budget.spend((clients + series.len()) * RECEIVER_NS);
 }
 
 /// See [`Clients::shared_message`](router::context::Clients::shared_message).

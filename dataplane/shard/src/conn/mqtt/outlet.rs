@@ -7,6 +7,7 @@
 //! Invariants: messages leave in the order in which they came. Only those with QoS 0 are dropped for lack of
 //! room; for the others the publisher is held back, and at last the connection ends.
 
+use crate::conn::delivery::for_many;
 use crate::conn::mqtt::MqttConn;
 use crate::conn::mqtt::backlog::Backlog;
 use crate::conn::mqtt::encoding::{Encodings, Packets};
@@ -21,8 +22,9 @@ use model::inbox::{Body, Delivery, Request};
 use model::metrics::Counter;
 use router::env::ShardEnv;
 use router::env::lines::Continuation;
+use router::env::pool::{Pool, Segment};
 use router::mesh::Feeder;
-use router::values::delivery::{Run, Source};
+use router::values::delivery::{Run, Short, Source};
 use std::collections::BTreeSet;
 
 /// Most bytes of a PUBLISH beside topic, payload, passed properties and identifiers.
@@ -80,6 +82,38 @@ impl<'a> PreparedRun<'a> {
     }
 }
 
+/// A series, and its packets for the clients that share them.
+pub(super) struct PreparedSeries<'a> {
+    series: &'a [Short<'a>],
+    /// No packet is longer.
+    longest: usize,
+    /// Nor are all together.
+    total: usize,
+    /// For MQTT 3 and 5. `None` if only one client gets the series.
+    encoded: Option<[Option<Segment>; 2]>,
+}
+
+impl<'a> PreparedSeries<'a> {
+    pub fn new(series: &'a [Short<'a>], is_shared: bool) -> Self {
+        let sizes = series.iter().map(|it| AROUND_BYTES_MAX + it.topic.len() + it.payload.len());
+        let (longest, total) = sizes.fold((0, 0), |(most, sum), size| (size.max(most), sum + size));
+        Self { series, longest, total, encoded: is_shared.then_some([None, None]) }
+    }
+
+    pub fn end(self, pool: &mut Pool) {
+        self.encoded.into_iter().flatten().flatten().for_each(|packets| pool.put_segment_back(packets));
+    }
+}
+
+fn write_series(series: &[Short<'_>], version: Version, out: &mut Vec<u8>) {
+    for &Short { topic, payload } in series {
+        let (topic, qos) = (topic.as_bytes(), Qos::Zero);
+        let packet = Publish { topic, qos, retain: false, dup: false, id: 0, properties: &[], payload };
+        packet.write_head(version, &Hop::default(), out);
+        out.extend_from_slice(payload);
+    }
+}
+
 pub(super) struct Outlet<'a> {
     pub env: &'a mut ShardEnv,
     pub post: &'a mut Post,
@@ -107,6 +141,28 @@ impl Outlet<'_> {
             }
             payloads = &payloads[self.write(prepared, &payloads[..room.min(payloads.len())], sending)..];
         }
+    }
+
+    /// Queues a whole series. False: the client needs its messages one by one, and has got none.
+    #[inline]
+    pub fn send_series(&mut self, prepared: &mut PreparedSeries<'_>) -> bool {
+        let fits = self.out.bytes() + prepared.total <= self.env.config.slow_receiver.queue_max as usize / 2;
+        let has_room = fits && self.client.flow.backlog_bytes() == 0 && self.room(Qos::Zero) > 0;
+        if !has_room || prepared.longest > self.packet_max || self.client.alias_max > 0 {
+            return false;
+        }
+        let (series, version, pool) = (prepared.series, self.client.version, &mut self.env.pool);
+        let Some(encoded) = &mut prepared.encoded else {
+            self.out.append(pool, |out| write_series(series, version, out));
+            return true;
+        };
+        let packets = encoded[usize::from(version.is_v5())].get_or_insert_with(|| {
+            let mut packets = pool.buffer();
+            write_series(series, version, &mut packets);
+            for_many(pool, packets)
+        });
+        self.out.append_segment(pool, packets);
+        true
     }
 
     /// How many messages may join the connection's queue. That gets half of the client's room, so that the

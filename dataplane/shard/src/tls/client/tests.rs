@@ -1,6 +1,7 @@
 use super::*;
-use model::config::{ClientCertificates, TlsFiles, TlsVersion};
-use model::tls::{certificates, server_config};
+use crate::tls::tickets::TicketSecrets;
+use model::config::{ClientCertificates, TlsFiles, TlsResumption, TlsVersion};
+use model::tls::{certificates, server_parts};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::client::{ClientConfig, ClientConnection};
 use rustls::pki_types::PrivateKeyDer;
@@ -42,6 +43,10 @@ impl Certificates {
     }
 
     fn config(&self, clients: ClientCertificates) -> Arc<ServerConfig> {
+        self.config_with(clients, TlsResumption::Off)
+    }
+
+    fn config_with(&self, clients: ClientCertificates, resumption: TlsResumption) -> Arc<ServerConfig> {
         let files = TlsFiles {
             table: "listener",
             certificates: &[PathBuf::from("certificate")],
@@ -59,7 +64,10 @@ impl Certificates {
             };
             Ok(text.clone().into_bytes())
         };
-        server_config(&files, &read).unwrap()
+        let (mut config, verifier) = server_parts(&files, &read).unwrap();
+        let from = TicketSecrets { secret: [1; 32], env: "" };
+        tickets::enable(Arc::make_mut(&mut config), &verifier, resumption, &from);
+        config
     }
 
     fn client(&self, version: &'static rustls::SupportedProtocolVersion) -> ClientConnection {
@@ -156,11 +164,7 @@ fn output_fills_few_records() {
     let mut out = Vec::new();
     assert!(server.wants_send(true) && !server.wants_send(false));
     server.seal(pieces.iter().map(Vec::as_slice), &mut out);
-    let (mut records, mut rest) = (0, &out[..]);
-    while let Some(length) = record_bytes(rest).unwrap() {
-        (records, rest) = (records + 1, &rest[length..]);
-    }
-    assert_eq!(records, 40_000 / RECORD_PLAIN_BYTES + 1);
+    assert_eq!(count_records(&out), 40_000 / RECORD_PLAIN_BYTES as u64 + 1);
     assert_eq!(receive(&mut client, &out), pieces.concat());
 }
 
@@ -236,18 +240,103 @@ fn ask_for_new_key(client: &mut ClientConnection, server: &mut ClientTls) {
     server.receive(&output(client), &mut vec![]).unwrap();
 }
 
-#[test]
-fn the_kernel_is_offered_the_key_of_the_first_record_and_may_refuse_it() {
+/// Takes the key for the kernel, and checks that it is that of rustls's next record. Returns its sequence
+/// number.
+fn check_key(client: &mut ClientConnection, server: &mut ClientTls) -> u64 {
     use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
-    let (mut client, mut server) = Certificates::new().for_kernel(&version::TLS13);
-    let SendKey { key, iv, .. } = server.take_key().unwrap();
+    let SendKey { key, iv, sequence, .. } = server.take_key().unwrap();
     assert!(server.take_key().is_none());
-    let mut record = sealed(&mut server, b"hello");
-    assert_eq!(receive(&mut client, &record), b"hello");
+    let mut record = sealed(server, b"hello");
+    assert_eq!(receive(client, &record), b"hello");
     let key = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key.as_ref()).unwrap());
-    let nonce = Nonce::try_assume_unique_for_key(iv.as_ref()).unwrap();
+    let mut nonce = iv.as_ref().to_vec();
+    nonce[11] ^= u8::try_from(sequence).unwrap();
+    let nonce = Nonce::try_assume_unique_for_key(&nonce).unwrap();
     let (header, payload) = record.split_at_mut(HEADER_BYTES);
     assert_eq!(key.open_in_place(nonce, Aad::from(header), payload).unwrap(), b"hello\x17");
+    sequence
+}
+
+#[test]
+fn the_kernel_is_offered_the_key_of_the_first_record_and_may_refuse_it() {
+    let (mut client, mut server) = Certificates::new().for_kernel(&version::TLS13);
+    assert_eq!(check_key(&mut client, &mut server), 0);
+}
+
+/// Both ends on a listener with `tls_kernel`, after the handshake. The ticket is not sealed yet.
+fn before_ticket(all: &Certificates) -> (ClientConnection, ClientTls) {
+    let config = all.config_with(ClientCertificates::Off, TlsResumption::V13);
+    let (mut client, mut server) = (all.client(&version::TLS13), ClientTls::for_kernel(&config).unwrap());
+    server.receive(&output(&mut client), &mut vec![]).unwrap();
+    receive(&mut client, &sealed(&mut server, b""));
+    assert_eq!(server.sent(), AfterSend::Nothing);
+    server.receive(&output(&mut client), &mut vec![]).unwrap();
+    assert!(!server.is_greeting() && !server.wants_offload());
+    (client, server)
+}
+
+#[test]
+fn the_kernel_takes_over_once_the_ticket_is_sent() {
+    let all = Certificates::new();
+    for (answer, records) in [(vec![], 1), (vec![7; 20_000], 3)] {
+        let (mut client, mut server) = before_ticket(&all);
+        assert!(server.take_key().is_none());
+        assert_eq!(receive(&mut client, &sealed(&mut server, &answer)), answer);
+        assert_eq!(client.tls13_tickets_received(), 1);
+        assert!(server.take_key().is_none(), "the ticket is not in the socket yet");
+        assert_eq!(server.sent(), AfterSend::Offload);
+        assert_eq!(check_key(&mut client, &mut server), records);
+        assert_eq!(server.sent(), AfterSend::Nothing);
+    }
+}
+
+#[test]
+fn the_kernel_gets_no_key_that_has_changed_around_the_ticket() {
+    let all = Certificates::new();
+    for is_asked_first in [true, false] {
+        let (mut client, mut server) = before_ticket(&all);
+        if is_asked_first {
+            ask_for_new_key(&mut client, &mut server);
+        }
+        receive(&mut client, &sealed(&mut server, b""));
+        if !is_asked_first {
+            ask_for_new_key(&mut client, &mut server);
+        }
+        server.sent();
+        assert!(server.take_key().is_none());
+        assert_eq!(receive(&mut client, &sealed(&mut server, b"hello")), b"hello");
+        assert_eq!(server.sent(), AfterSend::Nothing);
+    }
+}
+
+#[test]
+fn tls12_ends_before_rustls_would_discard_output() {
+    use rustls::crypto::ring::cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256 as USUAL;
+    use rustls::crypto::{CipherSuiteCommon, CryptoProvider};
+    const LIMIT: u64 = 40;
+    let SupportedCipherSuite::Tls12(usual) = USUAL else { unreachable!() };
+    assert_eq!(usual.common.confidentiality_limit, 1 << 24, "the manual says so");
+    let common = CipherSuiteCommon { confidentiality_limit: LIMIT, ..usual.common };
+    let suite =
+        SupportedCipherSuite::Tls12(Box::leak(Box::new(rustls::Tls12CipherSuite { common, ..*usual })));
+    let provider = CryptoProvider { cipher_suites: vec![suite], ..rustls::crypto::ring::default_provider() };
+    let builder = ServerConfig::builder_with_provider(provider.into());
+    let (all, builder) = (Certificates::new(), builder.with_protocol_versions(&[&version::TLS12]).unwrap());
+    let resolver = all.config(ClientCertificates::Off).cert_resolver.clone();
+    let config = Arc::new(builder.with_no_client_auth().with_cert_resolver(resolver));
+    for (bytes, records) in [(1, 1), (RECORD_PLAIN_BYTES + 1, 2)] {
+        let (mut client, mut server) = (all.client(&version::TLS12), ClientTls::new(&config).unwrap());
+        connected(&mut client, &mut server);
+        let message = vec![7; bytes];
+        for _ in 0..(LIMIT - OWN_RECORDS_MAX) / records {
+            assert_eq!(receive(&mut client, &sealed(&mut server, &message)), message);
+            assert_eq!(server.sent(), AfterSend::Nothing);
+        }
+        assert_eq!(receive(&mut client, &sealed(&mut server, &message)), b"");
+        assert_eq!(client.reader().read(&mut [0]).unwrap(), 0, "the end was told");
+        assert!(server.is_exhausted() && server.is_ended() && !server.wants_send(true));
+        assert_eq!(server.sent(), AfterSend::End);
+    }
 }
 
 #[test]

@@ -6,4 +6,5 @@ mod packets;
 mod pipes;
 mod retained;
 mod samples;
+mod series;
 mod shared;

@@ -59,6 +59,7 @@ impl Control {
             }
             FeedUp::Stats { .. }
             | FeedUp::Taken { .. }
+            | FeedUp::Shed { .. }
             | FeedUp::Drained { .. }
             | FeedUp::Confirmed { .. }
             | FeedUp::Send { .. }
