@@ -100,6 +100,8 @@ pub struct Report {
     pub placement: Placement,
     /// The term in which it leads.
     pub leads: Option<u64>,
+    /// It waits for damaged entries from other replicas, and does not vote until it has them.
+    pub is_repairing: bool,
     pub figures: Figures,
 }
 

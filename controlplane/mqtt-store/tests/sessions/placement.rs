@@ -239,6 +239,34 @@ fn a_damaged_message_is_repaired_from_another_replica() {
 }
 
 #[test]
+fn an_operator_recovers_when_the_last_copy_of_an_entry_is_damaged() {
+    let mut recoveries = 0;
+    // The entry is stored near its payload.
+    for offset in (0..128).step_by(16) {
+        let mut cluster = with_a_message(3);
+        cluster.kill(2);
+        cluster.run(3_000);
+        cluster.publish(0, "t", &["precious"]);
+        cluster.publish(0, "t", &["later"]);
+        cluster.kill(0);
+        cluster.replace(1);
+        let bytes: Vec<u8> =
+            cluster.nodes[0].log.state().files.values().flat_map(|file| file.cached.clone()).collect();
+        cluster.nodes[0].log.flip(bytes.windows(8).position(|it| it == b"precious").unwrap() + offset);
+        cluster.heal();
+        cluster.run(6_000);
+        for view in cluster.view(0).into_iter().filter(|view| view.leader.is_none()) {
+            assert!(!view.has_majority(), "{offset}: {view:?}");
+            cluster.process(0).gateway.partitions().order_recovery(view.id);
+            recoveries += 1;
+        }
+        assert!(cluster.run_until(60_000, Cluster::is_healthy), "{offset}");
+        assert_eq!(cluster.collect(2, "a")[0], "1");
+    }
+    assert!(recoveries > 0);
+}
+
+#[test]
 fn space_returns_although_an_old_message_is_never_acknowledged() {
     let mut cluster = with_a_message(1);
     let (busy, text) = (cluster.subscriber(0, "b", "u"), "x".repeat(4_000));

@@ -37,7 +37,14 @@ impl<M: Machine> Partitions<M> {
         (statuses.has_figures, statuses.figures_at) = (false, now + FIGURES_PERIOD);
         let repairing = self.damaged.iter().filter_map(|(&partition, damaged)| {
             let (member, placement) = damaged.member.clone()?;
-            Some(Report { partition, member, placement, leads: None, figures: Figures::default() })
+            Some(Report {
+                partition,
+                member,
+                placement,
+                leads: None,
+                is_repairing: true,
+                figures: Figures::default(),
+            })
         });
         let mut reports: Vec<_> =
             self.replicas.values().map(|replica| replica.report()).chain(repairing).collect();

@@ -112,7 +112,8 @@ impl<M: Machine> Partitions<M> {
                 node: member.node,
                 is_voter: member.is_voter,
                 is_working: (peers.status(member.node).filter(|status| !status.is_disk_failing))
-                    .is_some_and(|status| status.report(id).is_some_and(|it| it.member == member.id)),
+                    .and_then(|status| status.report(id))
+                    .is_some_and(|report| report.member == member.id && !report.is_repairing),
                 lag: leader.and_then(|(_, report)| report.figures.lags.get(at).copied()),
             })
             .collect();

@@ -163,6 +163,7 @@ impl<M: Machine> Replica<M> {
         Report {
             partition: self.id,
             member: *member,
+            is_repairing: false,
             placement: placement.clone(),
             leads: self.leadership.as_ref().map(|leadership| leadership.term),
             figures: Figures { last, bytes: machine.live_bytes(), lags },
