@@ -12,6 +12,7 @@ pub struct Repairs {
     wanted: BTreeMap<Span, BTreeSet<NodeId>>,
     lost: BTreeSet<Span>,
     ask_at: Option<Instant>,
+    asks: u32,
     /// Since the last look.
     pub found: u64,
 }
@@ -40,6 +41,10 @@ impl Repairs {
         self.wanted.is_empty()
     }
 
+    pub fn is_overdue(&self) -> bool {
+        self.asks > ASKS_MAX
+    }
+
     pub fn repaired(&mut self, span: Span) {
         self.wanted.remove(&span);
     }
@@ -61,7 +66,7 @@ impl Repairs {
         if self.wanted.is_empty() {
             self.ask_at = None;
         } else if self.ask_at.is_none_or(|at| at <= now) {
-            self.ask_at = Some(now + ASK_PERIOD);
+            (self.ask_at, self.asks) = (Some(now + ASK_PERIOD), self.asks.saturating_add(1));
             let spans = || self.wanted.keys().copied().take(ASKED_SPANS_MAX).collect();
             outbox.extend(others.map(|node| (node, Note::Fetch { spans: spans(), is_for_snapshot: false })));
         }
@@ -74,4 +79,5 @@ impl Repairs {
 }
 
 const ASK_PERIOD: Duration = Duration::from_millis(500);
+const ASKS_MAX: u32 = 20;
 const ASKED_SPANS_MAX: usize = 1_024;

@@ -31,6 +31,13 @@ fn five_nodes_that_leave_and_join_keep_their_promises() {
 }
 
 #[test]
+fn a_replica_whose_repair_does_not_come_is_fetched_anew() {
+    for (seed, nodes) in [(727, 3), (646, 5)] {
+        World::new(Cluster::new(seed, nodes, settings(1))).play();
+    }
+}
+
+#[test]
 fn an_upgrade_from_0_1_0_loses_nothing() {
     let shapes = [(1, 1), (3, 1), (2, 2), (3, 2)];
     hunt(|seed| {

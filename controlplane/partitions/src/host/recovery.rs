@@ -4,6 +4,7 @@ use crate::host::Partitions;
 use crate::ids::PartitionId;
 use crate::machine::Machine;
 use crate::replica::{self, Damaged, Opened};
+use crate::values::Health;
 use crate::wire::{Message, Note};
 use base::ids::{NODES_MAX, NodeId};
 use consensus::engine::RaftMember;
@@ -22,7 +23,7 @@ impl<M: Machine> Partitions<M> {
                     return self.salvage(id, true);
                 }
                 error!(partition = %id, "the log is damaged; the other replicas will repair or replace it");
-                self.damaged.insert(id, damaged);
+                self.damaged.insert(id, *damaged);
             }
         }
         Ok(())
@@ -38,7 +39,10 @@ impl<M: Machine> Partitions<M> {
             let mut outbox = Vec::new();
             repairs.tend(now, placement.others(node), &mut outbox);
             let (has_losses, is_done) = (repairs.has_losses(), repairs.is_done());
+            let is_overdue = repairs.is_overdue() && !is_done;
             outbox.into_iter().for_each(|(to, note)| self.post(to, id, note));
+            // A leader with a majority of its own has all that was committed, so this replica can begin anew.
+            let has_losses = has_losses || (is_overdue && self.view_of(id).health == Health::Degraded);
             if has_losses || is_done {
                 self.retire(id);
                 if has_losses || self.open_replica(id).is_err() {

@@ -13,7 +13,7 @@ use std::io;
 
 pub enum Opened<M> {
     Sound(Box<Replica<M>>),
-    Damaged(Damaged),
+    Damaged(Box<Damaged>),
 }
 
 /// A replica that takes no part in Raft.
@@ -46,7 +46,7 @@ fn entries(log: &mut SharedLog, id: PartitionId, after: u64) -> io::Result<(Vec<
 pub fn open<M: Machine>(cx: Context<'_>, id: PartitionId, seed: u64) -> io::Result<Opened<M>> {
     let mut log = cx.log();
     let Some((state, bytes)) = State::<M>::read(&mut log, id)? else {
-        return Ok(Opened::Damaged(Damaged::default()));
+        return Ok(Opened::Damaged(Box::default()));
     };
     let (entries, spans) = entries(&mut log, id, state.applied.index)?;
     let is_suspect = log.replica(id.replica()).is_none_or(|replica| replica.is_suspect());
@@ -59,7 +59,7 @@ pub fn open<M: Machine>(cx: Context<'_>, id: PartitionId, seed: u64) -> io::Resu
     let mut damaged = Damaged { is_sole_voter: placement.is_sole_voter(state.member), ..Damaged::default() };
     spans.into_iter().for_each(|span| damaged.repairs.want(cx.now, span));
     damaged.member = (!is_suspect).then_some((state.member, placement));
-    Ok(Opened::Damaged(damaged))
+    Ok(Opened::Damaged(Box::new(damaged)))
 }
 
 /// Makes this node the only voter of a new generation, with all that its log has; that may be nothing. A lost
