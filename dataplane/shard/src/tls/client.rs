@@ -41,7 +41,7 @@ pub(crate) enum TlsRefusal {
     Tls(#[from] rustls::Error),
 }
 
-/// What the shard must do after a send.
+/// The shard's next action after a send.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum AfterSend {
     Nothing,

@@ -26,7 +26,7 @@ use rustls::{HandshakeKind, ProtocolVersion, ServerConfig};
 use std::cell::Cell;
 use std::sync::Arc;
 
-/// What the tickets of a node are derived from.
+/// The inputs for deriving a node's ticket key.
 pub(crate) struct TicketSecrets<'a> {
     /// Only one: each resumption brings a new ticket, so one forged with an old secret would outlive it.
     pub secret: [u8; 32],
@@ -76,7 +76,7 @@ pub(super) fn date_session(connection: &mut ServerConnection, began: UnixTime) {
     connection.set_resumption_data(&time);
 }
 
-/// What a listener asks of clients. One that asks for more, or for other certificates, must see them first.
+/// Encodes a listener's policy for client certificates. A ticket is valid only under the same policy.
 fn policy(verifier: &dyn ClientCertVerifier, env: &str) -> Vec<u8> {
     let is_asked = verifier.offer_client_auth();
     let demands = [u8::from(is_asked), u8::from(is_asked && verifier.client_auth_mandatory())];

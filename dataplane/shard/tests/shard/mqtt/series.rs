@@ -48,7 +48,7 @@ impl Client {
     }
 }
 
-/// What each subscriber gets from an MQTT and a WAMP publisher, without publication ids.
+/// Each subscriber's messages from an MQTT and a WAMP publisher, without publication ids.
 fn run(seed: u64, together: bool) -> Vec<String> {
     const TOPICS: [&str; 7] =
         ["a/1", "a/2", "a/of/more/than/sixteen/bytes", "a/dot.ted", "a/own", "a/own", "b/unheard"];
