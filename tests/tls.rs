@@ -364,14 +364,11 @@ fn the_kernel_encrypts_where_it_can() {
             socket.set_read_timeout(Some(PATIENCE)).expect("a time-out");
             let tls = ClientConnection::new(config.clone(), NAME.try_into().expect("a name"));
             let mut stream = StreamOwned::new(tls.expect("a connection"), socket);
-            stream.flush().expect("a handshake");
-            // The kernel takes over after the ticket.
-            while suite.tls13().is_some() && stream.conn.tls13_tickets_received() == 0 {
-                assert!(stream.conn.read_tls(&mut stream.sock).expect("a ticket") > 0);
-                stream.conn.process_new_packets().expect("a good ticket");
+            // The kernel takes over after the first answer, which brings the ticket. The second is a pong.
+            for request in [RAW_HELLO, [1, 0, 0, 0]] {
+                stream.write_all(&request).expect("written");
+                stream.read_exact(&mut [0; 4]).expect("the answer");
             }
-            stream.write_all(&RAW_HELLO).expect("written");
-            stream.read_exact(&mut [0; 4]).expect("the answer");
             stream
         };
         let rest = |mut stream: StreamOwned<ClientConnection, TcpStream>| {

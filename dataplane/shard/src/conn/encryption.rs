@@ -124,8 +124,7 @@ pub(crate) fn decrypt(cx: &mut Context<Conns>, id: ConnId, bytes: &mut [u8], pla
     let received = tls.receive(bytes, plain);
     let is_ended = tls.is_ended();
     let has_greeted = was_greeting && !tls.is_greeting();
-    // The last answer of TLS 1.3 is only a ticket, which is cheap.
-    if was_greeting && tls.wants_send(false) && !(has_greeted && tls.is_tls13()) {
+    if was_greeting && tls.wants_send(false) {
         env.budget.spend(GREETING_NS);
     }
     if has_greeted {

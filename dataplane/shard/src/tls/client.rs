@@ -60,6 +60,9 @@ pub(crate) struct ClientTls {
     /// Bytes received before the end of the handshake; 0 after it.
     greeting_bytes: usize,
     is_greeting: bool,
+    /// The ticket of TLS 1.3 waits for the first output. Alone, it would arrive while the client writes its
+    /// first request. That hangs Python clients that read in a second thread.
+    holds_ticket: bool,
     /// Our last record was queued: nothing can be sent after it.
     is_closed: bool,
     /// The client sent its last record, or the last one that is read.
@@ -85,6 +88,7 @@ impl ClientTls {
             record: Vec::new(),
             greeting_bytes: 0,
             is_greeting: true,
+            holds_ticket: false,
             is_closed: false,
             is_ended: false,
             began: config.time_provider.current_time().ok_or(rustls::Error::FailedToGetCurrentTime)?,
@@ -115,7 +119,7 @@ impl ClientTls {
         self.connection.handshake_kind() == Some(HandshakeKind::Resumed)
     }
 
-    pub fn is_tls13(&self) -> bool {
+    fn is_tls13(&self) -> bool {
         self.connection.protocol_version() == Some(ProtocolVersion::TLSv1_3)
     }
 
@@ -208,6 +212,7 @@ impl ClientTls {
             return tickets::date_session(&mut self.connection, self.began);
         }
         (self.is_greeting, self.greeting_bytes) = (false, 0);
+        self.holds_ticket = self.is_tls13() && self.connection.wants_write();
         if let Some(SupportedCipherSuite::Tls12(suite)) = self.connection.negotiated_cipher_suite() {
             // At the limit itself, rustls would discard all output without telling us.
             self.records_left = Some(suite.common.confidentiality_limit.saturating_sub(OWN_RECORDS_MAX));
@@ -221,7 +226,8 @@ impl ClientTls {
         match self.offload {
             Offload::On { .. } => has_output || self.is_closed,
             Offload::Closed => false,
-            _ => has_output && !self.is_greeting && !self.is_closed || self.connection.wants_write(),
+            _ if has_output && !self.is_greeting && !self.is_closed => true,
+            _ => self.connection.wants_write() && !self.holds_ticket,
         }
     }
 
@@ -253,6 +259,7 @@ impl ClientTls {
             }
         }
         let start = out.len();
+        self.holds_ticket = false;
         while self.connection.wants_write() {
             self.connection.write_tls(out).expect("writing to a vector cannot fail");
         }
@@ -291,6 +298,7 @@ impl ClientTls {
             return false;
         }
         self.connection.send_close_notify();
+        self.holds_ticket = false;
         self.wants_send(false)
     }
 

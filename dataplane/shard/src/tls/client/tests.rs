@@ -276,6 +276,18 @@ fn before_ticket(all: &Certificates) -> (ClientConnection, ClientTls) {
 }
 
 #[test]
+fn a_ticket_is_sent_with_the_first_output_or_the_last_record() {
+    let all = Certificates::new();
+    for is_closed in [false, true] {
+        let (mut client, mut server) = before_ticket(&all);
+        assert!(!server.wants_send(false) && server.wants_send(true));
+        assert!(!is_closed || server.close());
+        receive(&mut client, &sealed(&mut server, b"hello"));
+        assert_eq!(client.tls13_tickets_received(), 1);
+    }
+}
+
+#[test]
 fn the_kernel_takes_over_once_the_ticket_is_sent() {
     let all = Certificates::new();
     for (answer, records) in [(vec![], 1), (vec![7; 20_000], 3)] {
