@@ -170,6 +170,7 @@ fn shard(at: usize, now: Instant) -> Shard {
     config.relay = Some(RelayConfig {
         terms: Terms { keys, env: "bench".into(), purpose: Purpose::Relay },
         connections: 1,
+        idle_timeout: Config::default().relay.idle_timeout,
         queue_max: Config::default().relay.queue_max as usize,
         tls: None,
         entropy: Entropy::new([at as u8 + 1; 32]),

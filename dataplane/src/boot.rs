@@ -130,8 +130,8 @@ fn with_bridge_listener(mut config: Config, folder: &File) -> Config {
     if std::os::unix::net::SocketAddr::from_pathname(&path).is_err() {
         path = format!("/proc/self/fd/{}/{}", folder.as_raw_fd(), Outbound::SOCKET).into();
     }
-    let message_max = config.listeners.iter().map(|listener| listener.message_max).max();
-    config.listeners.push(Listener::of_bridge(path, message_max.unwrap_or_default()));
+    let message_max = config.message_max();
+    config.listeners.push(Listener::of_bridge(path, message_max));
     config
 }
 
@@ -225,8 +225,14 @@ fn relay_configs(config: &Config, shards: usize) -> Result<Vec<RelayConfig>, Boo
     let Some(Secrets { keys, tls }) = Secrets::read(config)? else { return Ok(vec![]) };
     let terms = Terms { keys, env: config.cluster.env.as_str().into(), purpose: Purpose::Relay };
     let (connections, queue_max) = (config.relay.connections as usize, config.relay.queue_max as usize);
-    let make =
-        |entropy| RelayConfig { terms: terms.clone(), connections, queue_max, tls: tls.clone(), entropy };
+    let make = |entropy| RelayConfig {
+        terms: terms.clone(),
+        connections,
+        idle_timeout: config.relay.idle_timeout,
+        queue_max,
+        tls: tls.clone(),
+        entropy,
+    };
     (0..shards).map(|_| Ok(make(Entropy::new(random()?)))).collect()
 }
 

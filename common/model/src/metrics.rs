@@ -224,6 +224,11 @@ table! {
     TlsResumptions "signalbox_tls_resumptions_total" "TLS handshakes that resumed a session.";
     TlsRecordLimits "signalbox_tls_record_limits_total"
         "TLS 1.2 connections closed because their key had encrypted all the records that it may.";
+    WrongNodeLogins "signalbox_wrong_node_logins_total"
+        "Logins refused because this node lacks the tag that their realm is bound to.";
+    KilledWrongNode "signalbox_sessions_killed_total" ["reason=\"wrong_node\""];
+    RelayIdleClosed "signalbox_relay_idle_closed_total"
+        "Relay connections, of either direction, that were closed because they were unused.";
 }
 
 table! {

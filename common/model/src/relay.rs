@@ -23,6 +23,8 @@ use rkyv::rend::unaligned::{u16_ule, u32_ule, u64_ule};
 pub const VERSIONS: (u16, u16) = (3, 4);
 /// The first that has [`Kind::Route`] and its companions.
 pub const ROUTES_VERSION: u16 = 4;
+/// The first that has [`Kind::Idle`], and [`Kind::Hold`] in both directions.
+pub const IDLE_VERSION: u16 = 4;
 
 /// The frame type. Unknown numbers are errors, so a new one needs a new version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Portable, CheckBytes)]
@@ -58,17 +60,19 @@ pub enum Kind {
     /// Sent only for calls that ask for it.
     TimeCeded = 14,
     /// A connection of the receiving node, named in place of the realm by an answer of it, is to be held
-    /// back, or to go on: its caller reads slowly.
+    /// back, or to go on: its receiver reads slowly. Since version 4 a guest may send it too.
     Hold = 15,
     /// Client ids that MQTT connections of the sender hold, or the answer of the same id.
     ClientIds = 16,
-    /// The sending shard has a new route, or has changed or removed one. The payload's arguments are a packed
-    /// [`RouteUpdate`], and the id grows with each frame. Since version [`ROUTES_VERSION`].
+    /// The shard that the extra names has a new route, or has changed or removed one. The payload's arguments
+    /// are a packed [`RouteUpdate`], and the id grows with each frame. Since version [`ROUTES_VERSION`].
     Route = 17,
     /// All shards of the receiving node have applied the [`Kind::Route`] of the same id.
     RouteAck = 18,
     /// The sender had to drop a [`Kind::Route`], so its earlier ones may be out of date.
     RoutesVoid = 19,
+    /// The last frame of a connection that is closed because it is unused. Since version [`IDLE_VERSION`].
+    Idle = 20,
 }
 
 /// The fixed part of a frame.
@@ -551,7 +555,7 @@ mod tests {
         assert_eq!([1, ID_MAX].map(publication), [None, None]);
         assert_eq!([0, ID_MAX + 1].map(publication), [Some(FrameError::Header), Some(FrameError::Header)]);
         assert_eq!(change(4, &[0]), Some(FrameError::Header));
-        assert_eq!(change(4, &[Kind::RoutesVoid as u8 + 1]), Some(FrameError::Header), "a kind to come");
+        assert_eq!(change(4, &[Kind::Idle as u8 + 1]), Some(FrameError::Header), "a kind to come");
         assert_eq!(change(4, &[4]), Some(FrameError::Uri), "a result has none");
         assert_eq!(change(5, &[3]), Some(FrameError::Header));
         assert_eq!(change(6, &[0x21]), Some(FrameError::Header));
@@ -588,7 +592,7 @@ mod tests {
         #[test]
         fn any_bytes_are_a_frame_or_refused(
             mut bytes in proptest::collection::vec(any::<u8>(), 0..200),
-            kind in 0u8..20,
+            kind in 0u8..22,
         ) {
             if let Some(first) = bytes.first_mut() {
                 *first = kind;

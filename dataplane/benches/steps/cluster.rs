@@ -46,6 +46,8 @@ impl Cluster {
             let mut config = node::config(node, shard, shards, 1);
             config.listeners = vec![Listener::of(Transport::RawSocket), Listener::of(Transport::Mqtt)];
             config.relay = config.relay.take().filter(|_| nodes > 1);
+            // No handshake may fall into a measurement.
+            config.relay.iter_mut().for_each(|relay| relay.idle_timeout = Duration::ZERO);
             config
         };
         let node =

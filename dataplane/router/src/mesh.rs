@@ -8,7 +8,7 @@ mod broker;
 mod kinds;
 
 use crate::error::RouterError;
-use base::ids::{BootEpoch, Match, RealmId, RouteKind, ShardId};
+use base::ids::{BootEpoch, Match, NodeId, RealmId, RouteKind, ShardId};
 pub use broker::{Address, ReplayId, RetainTerms, RetainedItem};
 use codec::http::Kind;
 use codec::wamp::{Payload, Serializer, utf8};
@@ -80,6 +80,9 @@ pub enum Feeder {
     Here { shard: ShardId, slot: Slot, generation: u32 },
     /// A connection of the node at the other end of this shard's lane. `name` identifies it there.
     There { shard: ShardId, lane: u32, name: u64 },
+    /// The same for a publisher, whose messages do not come over that lane. Only the shard that has the lane
+    /// uses it.
+    Publisher { lane: u32, name: u64 },
 }
 
 const SLOT_BITS: u32 = 32;
@@ -227,12 +230,38 @@ pub struct LaneName {
     pub lane: u8,
 }
 
-/// A shard of another node, and the id of one of its frames about routes.
+/// What the shard with the witness of a node knows about that node.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Sighting {
+    /// The witness has no connection, and refuses frames.
+    pub is_down: bool,
+    /// The node's port has refused it.
+    pub has_ended: bool,
+}
+
+/// A shard of another node, and the id of a frame about routes on that node's witness.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RouteSource {
     pub epoch: BootEpoch,
     pub shard: u8,
     pub id: u64,
+}
+
+/// Between a shard and one that has a connection that it lacks, usually the witness of a node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum WitnessItem {
+    /// The witness has connected, or is down.
+    Sighted { node: NodeId, epoch: BootEpoch, sighting: Sighting },
+    /// A packed route update of the sender, for all nodes whose witness the receiver has.
+    Route { realm: RealmId, update: Span, token: Option<u64> },
+    /// None of those nodes is waited for any more.
+    RouteConfirmed { token: u64 },
+    /// Client ids of the sender for a node. The answer is [`Item::NodeClientIds`].
+    ClientIds { node: NodeId, token: u64, id_claims: Span },
+    /// The witness had no room for them.
+    ClientIdsRefused { node: NodeId },
+    /// Pauses or resumes a publisher of another node, whose messages come in at the receiver.
+    Hold { node: NodeId, name: u64, on: bool },
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -246,8 +275,10 @@ pub enum Item {
     RouteRemove { route: RouteSpan, seq: u64 },
     /// A packed route update of another node. The answer is `RouteAck`, if the update wants one.
     NodeRoute { source: RouteSource, realm: RealmId, update: Span, token: u64 },
-    /// The route updates of `source` up to its id may be out of date.
+    /// The route updates of the node of `source` up to its id may be out of date.
     NodeRoutesVoid { source: RouteSource },
+    /// For the receiver's relay.
+    Witness(WitnessItem),
     /// Asks the home shard to register a session of the sender.
     RegisterAsk { route: RouteSpan, request: GrantRequest },
     /// Answers [`Item::RegisterAsk`]; `None` is a refusal.
@@ -283,6 +314,8 @@ pub enum Item {
     Tell { token: u64, part: Span },
     /// Client ids that MQTT connections hold, or the answer to them.
     ClientIds { token: u64, is_answer: bool, id_claims: Span },
+    /// Another node's answer to client ids, passed on by the shard with its witness.
+    NodeClientIds { node: NodeId, token: u64, id_claims: Span },
     /// Looks up the client id of one such claim, for the round with this token.
     ClientId { token: u64, lookup: Lookup, id_claim: Span },
     /// From a connection to the session it carries or asks for. `tunnel` is the sender's number of the

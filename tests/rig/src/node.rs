@@ -373,6 +373,7 @@ pub fn config(node: usize, shard: usize, shards: usize, seed: u64) -> ShardConfi
     config.relay = Some(RelayConfig {
         terms: Terms { keys, env: "sim".into(), purpose: Purpose::Relay },
         connections: 1,
+        idle_timeout: Config::default().relay.idle_timeout,
         queue_max: 64 << 20,
         tls: None,
         entropy: Entropy::new(entropy),

@@ -127,12 +127,10 @@ impl Cluster {
         })
     }
 
-    /// Every shard of these nodes has its connections to the other ones.
+    /// These nodes have their witnesses to and from each other.
     pub fn wait_connected(&self, alive: &[usize]) {
-        let shards: usize = alive.iter().map(|at| self.nodes[*at].shards).sum();
+        let wanted = 2 * (alive.len() - 1);
         for at in alive {
-            let own = self.nodes[*at].shards;
-            let wanted = own * (alive.len() - 1) + shards - own;
             crate::eventually("the relays are connected", || {
                 (self.gauge(*at, Gauge::RelayConnections) >= wanted as u64).then_some(())
             });
@@ -170,6 +168,7 @@ fn start(index: usize, shards: usize, change: &impl Fn(usize, &mut Config)) -> (
         RelayConfig {
             terms: terms(7),
             connections: config.relay.connections as usize,
+            idle_timeout: config.relay.idle_timeout,
             queue_max: config.relay.queue_max as usize,
             tls: config.relay.tls.then(|| tls(&config)),
             entropy: Entropy::new(seed),

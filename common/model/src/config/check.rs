@@ -7,8 +7,8 @@ use super::node::{Admin, Memory};
 use super::reader::{Section, Source};
 use super::realm::REALM;
 use super::session::{Limits, SlowReceiver};
-use super::tls;
 use super::units::{Bytes, Time};
+use super::{roles, tls};
 use std::collections::HashSet;
 use std::net::SocketAddr;
 
@@ -20,6 +20,7 @@ pub(super) fn check(config: &Config, source: &Source<'_>) {
     realms(config, source);
     cluster(config, source);
     config.consensus.check(config.cluster.discovery != Discovery::None, source);
+    roles::check(config, source);
     tls::check_pairs(&source.section(Admin::TABLE), &config.admin.tls_certificate, &config.admin.tls_key);
 }
 
@@ -32,7 +33,7 @@ fn queues(config: &Config, source: &Source<'_>) {
     if written.iter().any(|section| section.is_wrong("message_max")) {
         return;
     }
-    let longest = config.listeners.iter().map(|listener| u64::from(listener.message_max)).max().unwrap_or(0);
+    let longest = u64::from(config.message_max());
     for (name, value, least) in [
         ("queue_max", config.slow_receiver.queue_max, 2 * longest),
         ("reply_reserve", config.slow_receiver.reply_reserve, longest),
@@ -198,12 +199,16 @@ fn cluster(config: &Config, source: &Source<'_>) {
     relay(config, source);
 }
 
-/// TLS of the relay has all its files.
+/// TLS of the relay has all its files, and idle connections outlast their requests.
 fn relay(config: &Config, source: &Source<'_>) {
     let (relay, files) = (&config.relay, config.relay.tls_files());
     for (name, _) in files.iter().filter(|(_, path)| relay.tls && path.as_os_str().is_empty()) {
         let section = source.section(Relay::TABLE);
         section.refuse_beside(name, &[], "nothing", "with relay.tls: the path of a PEM file");
+    }
+    if !relay.idle_timeout.is_zero() && relay.idle_timeout < Relay::IDLE_TIMEOUT_MIN {
+        let allowed = format!("0s, or at least {}", Time(Relay::IDLE_TIMEOUT_MIN));
+        source.section(Relay::TABLE).refuse("idle_timeout", Time(relay.idle_timeout).to_string(), allowed);
     }
 }
 
@@ -332,6 +337,8 @@ mod tests {
         }
         let all = refused(&group("address = \"0.0.0.0:18083\"\nadvertise = \"10.0.0.1:18083\""));
         assert!(all.contains("another port than its port"), "{all}");
+        let idle = refused("[relay]\nidle_timeout = \"5s\"");
+        assert!(idle.ends_with("relay.idle_timeout: found 5s, allowed: 0s, or at least 30s"), "{idle}");
         let tls = refused(&format!("{keys}[relay]\ntls = true\ntls_key = \"k\""));
         assert!(tls.starts_with("test.toml:5: relay.tls_certificate: found nothing, "), "{tls}");
         assert_eq!(

@@ -173,11 +173,17 @@ table! {
         /// The address that other nodes use to reach the relay; `""`: the IP address of `cluster.advertise`
         /// and the port of `address`.
         advertise: Option<SocketAddr> = "", ADVERTISED, Control;
-        /// Connections of each shard to each other node.
+        /// Connections that each shard may have to each other node.
         ///
         /// One TCP connection can carry all that a shard routes. More help on networks that limit the rate of
         /// each connection. A session always uses the same one, so its messages stay in order.
         connections: u32 = 1, Integer(1, 16), Data;
+        /// A connection that has carried nothing for this long is closed; at least `"30s"`. `"0s"`: every
+        /// shard connects to every node at once and stays connected.
+        ///
+        /// One connection to each other node is always open. The others are opened by their first message,
+        /// which waits for the handshake.
+        idle_timeout: Duration = "1m", Time(ms(0), DAY), Data;
         /// Bytes that each shard may queue for one other node. Beyond that, new events for that node are
         /// dropped and calls to it fail.
         ///
@@ -208,6 +214,9 @@ table! {
 }
 
 impl Relay {
+    /// No request waits longer for its answer, except calls, which keep their connection open.
+    pub(crate) const IDLE_TIMEOUT_MIN: Duration = Duration::from_secs(30);
+
     /// The keys that name TLS files, with their values.
     pub(crate) fn tls_files(&self) -> [(&'static str, &PathBuf); 3] {
         let Self { tls_certificate, tls_key, tls_authorities, .. } = self;
@@ -329,6 +338,7 @@ mod tests {
             address = "0.0.0.0:1"
             advertise = "10.0.0.1:2"
             connections = 3
+            idle_timeout = "45s"
             queue_max = "4MiB"
             tls = true
             tls_certificate = "/c"
@@ -371,6 +381,7 @@ mod tests {
             address: Some("0.0.0.0:1".parse().unwrap()),
             advertise: Some("10.0.0.1:2".parse().unwrap()),
             connections: 3,
+            idle_timeout: Duration::from_secs(45),
             queue_max: 4 << 20,
             tls: true,
             tls_certificate: "/c".into(),

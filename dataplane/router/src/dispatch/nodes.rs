@@ -48,6 +48,7 @@ impl<C: Clients> Router<C> {
                 self.cx.relay.route_confirmed(at, frame.id);
                 self.answer_confirmed();
             }
+            (Kind::Idle, Role::Guest) => self.cx.relay.retire(&self.cx.env, circuit.slot),
             (Kind::Ping, _) => self.cx.relay.circuit_pong(&mut self.cx.env, circuit.slot, frame.id),
             (Kind::Pong, _) => self.cx.relay.circuit_ponged(&mut self.cx.env, circuit.slot, frame.id),
             (kind, _) => return Err(BadFrame::Direction(kind)),

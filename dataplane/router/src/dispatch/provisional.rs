@@ -9,13 +9,15 @@ use base::ids::{RealmId, ShardId};
 use model::relay::{Frame, RouteUpdate};
 
 impl<C: Clients> Router<C> {
-    /// Handles a route of a guest's shard.
+    /// Handles a route that the witness of another node has brought.
     #[cold]
     pub(super) fn guest_routes(&mut self, guest: &Frames, frame: &Frame<'_>) -> Result<(), BadFrame> {
         let packed = frame.payload.args.unwrap_or_default();
         let update = RouteUpdate::unpack(packed).ok_or(BadFrame::Extra)?;
         let cx = &mut self.cx;
-        let source = cx.relay.route_source(guest.slot, frame.id).ok_or(BadFrame::Extra)?;
+        let &[shard] = frame.extra else { return Err(BadFrame::Extra) };
+        let witness = cx.relay.route_source(guest.slot, frame.id).ok_or(BadFrame::Extra)?;
+        let source = RouteSource { shard, ..witness };
         let token = cx.env.token();
         for shard in cx.env.others().iter() {
             let batch = cx.env.mesh(shard);
@@ -47,7 +49,7 @@ impl<C: Clients> Router<C> {
         self.schedule_sweep();
     }
 
-    /// Has all shards drop the provisional routes of `source`, since updates of it were lost.
+    /// Has all shards drop the provisional routes of the node of `source`, since updates of it were lost.
     #[cold]
     pub fn void_routes(&mut self, source: RouteSource) {
         for shard in self.cx.env.others().iter() {
@@ -76,6 +78,7 @@ impl<C: Clients> Router<C> {
     /// Goes on with the subscriptions and registrations that wait for no other node any more.
     #[cold]
     pub fn answer_confirmed(&mut self) {
+        self.cx.relay.report_confirmed(&mut self.cx.env);
         for _ in 0..CONFIRMED_SLICE {
             let Some(token) = self.cx.relay.next_confirmed() else { return };
             self.broker.confirmed(&mut self.cx, token);

@@ -72,6 +72,10 @@ impl<C: Clients> Router<C> {
                 self.route_from_node((from, token), source, realm, batch.bytes(update));
             }
             Item::NodeRoutesVoid { source } => self.review_provisional(Some(source)),
+            Item::Witness(item) => {
+                cx.relay.witness_item(&mut cx.env, from, batch, item);
+                self.answer_confirmed();
+            }
             Item::RegisterAsk { route, request } => {
                 let key = Registration::read(&mut cx.routes, batch, route);
                 self.dealer.grant(cx, key, request);
@@ -101,6 +105,7 @@ impl<C: Clients> Router<C> {
             | Item::Tell { .. }
             | Item::ClientId { .. }
             | Item::ClientIds { .. }
+            | Item::NodeClientIds { .. }
             | Item::ToHolder { .. }
             | Item::ToTunnel { .. }
             | Item::TransportRequest { .. }

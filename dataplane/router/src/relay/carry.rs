@@ -1,5 +1,5 @@
 //! Frames that carry something for other parts of the shard: queries of the meta API, sessions on connections
-//! of other nodes, MQTT's client ids, and back-pressure.
+//! of other nodes, and answers about MQTT's client ids.
 //!
 //! For a session, the id of a frame is the number of the tunnel at its node; the extra is one byte,
 //! the operation.
@@ -9,11 +9,11 @@ use crate::mesh::{ToHolder, ToTunnel};
 use crate::relay::Relay;
 use crate::relay::circuit::Circuit;
 use crate::relay::frames::BadFrame;
-use crate::relay::lanes::{LaneState, Queued};
+use crate::relay::lanes::Queued;
 use base::ids::RealmId;
 use codec::wamp::{Payload, Serializer};
 use identity::Slot;
-use model::relay::{BARE_BYTES, Content, Frame, Kind, put_with_extra};
+use model::relay::{BARE_BYTES, Content, Frame, Kind};
 
 /// A circuit whose queue exceeds this fraction (one half) carries no frames of sessions. Their connections
 /// are closed, and the clients reconnect when there is room.
@@ -51,31 +51,12 @@ impl Relay {
 
     /// The circuit of a lane and its slot, if it has an open one.
     pub(super) fn open_circuit(&self, lane: usize) -> Option<(Slot, &Circuit)> {
-        let LaneState::Linked { slot, open: true } = self.lanes.get(lane)?.as_ref()?.state else {
-            return None;
-        };
+        let slot = self.lanes.get(lane)?.as_ref()?.open_slot()?;
         Some((slot, self.circuits.get(slot).filter(|circuit| circuit.is_open())?))
-    }
-
-    /// Sends client ids to a node, if it is connected now.
-    pub fn send_client_ids(&mut self, env: &mut ShardEnv, node: u16, token: u64, packed: &[u8]) -> Queued {
-        let at = self.lane_of(node, 0);
-        if self.open_circuit(at).is_none() {
-            return Queued::Down;
-        }
-        let put = |out: &mut Vec<u8>| put(Kind::ClientIds, (RealmId(0), token), &[], packed, out);
-        self.lane_send(env, at, BARE_BYTES + packed.len(), 0, put)
     }
 
     pub fn answer_client_ids(&mut self, env: &mut ShardEnv, to: GuestRequest, packed: &[u8]) {
         self.tell(env, Kind::ClientIds, to, packed);
-    }
-
-    /// Asks another node to hold a connection back or release it.
-    pub fn hold(&mut self, env: &mut ShardEnv, lane: u32, name: u64, on: bool) {
-        if let Some((slot, _)) = self.open_circuit(lane as usize) {
-            self.queue(env, slot, |out| put_with_extra(out, Kind::Hold, name, &[on.into()]));
-        }
     }
 
     /// Sends an operation to a session of another node. Returns false if that is impossible.

@@ -39,12 +39,14 @@ pub(super) struct Circuit {
     pub tls: Option<Box<Tls>>,
     /// On a guest: the lane at the other end, and the number of its attempt.
     pub lane: Option<(LaneName, u64)>,
-    /// On a lane: the frame version that the other end supports.
+    /// The frame version that both ends use.
     pub version: u16,
     /// On a guest: the id of its last frame about a route, or 0.
     pub last_route: u64,
     /// The handshake is complete.
     pub greeted: bool,
+    /// It is being closed because it is unused. Nothing is lost with it.
+    pub is_retired: bool,
     /// Listed in `Relay::dirty`.
     pub dirty: bool,
     /// The driver is sending a `SendBuf`.
@@ -67,7 +69,10 @@ pub(super) struct Circuit {
     pub received_at: Instant,
     /// The unanswered ping, and when it was sent.
     pub pinged: Option<(u64, Instant)>,
-    pub ping_at: Instant,
+    /// All frames that were queued before this time have been handled at the other end.
+    pub confirmed_at: Instant,
+    /// When it last answered a ping, or opened.
+    pub ponged_at: Instant,
     /// When the circuit is closed unless it is open.
     pub deadline: Instant,
     /// A guest's calls that wait for an answer.
@@ -93,6 +98,7 @@ impl Circuit {
             version: 0,
             last_route: 0,
             greeted: false,
+            is_retired: false,
             dirty: false,
             sending: false,
             paused: false,
@@ -107,7 +113,8 @@ impl Circuit {
             guess: Guess::NONE,
             received_at: now,
             pinged: None,
-            ping_at: now,
+            confirmed_at: now,
+            ponged_at: now,
             deadline,
             calls: Routes::default(),
         }

@@ -135,8 +135,9 @@ impl Relay {
 
     /// Answers a ping unless much is queued: then those bytes show the other end that this node is alive.
     pub(crate) fn circuit_pong(&mut self, env: &mut ShardEnv, slot: Slot, id: u64) {
-        let waits = self.circuits.get(slot).map_or(0, |circuit| circuit.queued_bytes());
-        if waits <= PONG_QUEUE_BYTES_MAX {
+        let Some(circuit) = self.circuits.get_mut(slot) else { return };
+        if circuit.queued_bytes() <= PONG_QUEUE_BYTES_MAX {
+            circuit.ponged_at = env.now;
             self.circuit_reply(env, slot, |out| put_bare(out, Kind::Pong, id));
         }
     }

@@ -5,7 +5,7 @@ use crate::env::ShardEnv;
 use crate::relay::circuit::{Circuit, Phase, Role};
 use crate::relay::lanes::Lane;
 use crate::relay::tls::Tls;
-use crate::relay::{FINISH_TIME, PING_INTERVAL, Relay};
+use crate::relay::{FINISH_TIME, Relay};
 use base::ids::ID_MAX;
 use identity::{ConnId, Origin, Slot};
 use model::metrics::Counter;
@@ -38,7 +38,8 @@ impl Relay {
         let tls = config.map(|config| Tls::new(config, circuit.role == Role::Guest));
         let started = tls.map(|tls| tls.map(|tls| circuit.tls = Some(Box::new(tls))));
         self.circuits.insert(conn.slot, circuit);
-        self.schedule(deadline);
+        self.schedule_check(deadline);
+        self.start_beat(env);
         match started {
             None => self.begin_handshake(env, conn.slot, &[]),
             Some(Ok(())) => self.mark_dirty(conn.slot),
@@ -135,6 +136,7 @@ impl Relay {
             // Nothing may follow a hello that is not answered.
             Role::Guest if !bytes.is_empty() => return Err(HandshakeError::Early),
             Role::Guest if hello.to == epoch && hello.from != epoch => {
+                circuit.version = version;
                 let versions = (version, version);
                 let answer = Hello { versions, from: epoch, to: hello.from, shard: 0, lane: 0, attempt: 0 };
                 self.succeed(env, slot, &hello, answer);
@@ -164,13 +166,11 @@ impl Relay {
 
     fn open(&mut self, env: &mut ShardEnv, slot: Slot) {
         env.metrics.count(Counter::RelayHandshakes);
-        let ping_at = env.now + PING_INTERVAL;
         let Some(circuit) = self.circuits.get_mut(slot) else { return };
         circuit.phase = Phase::Open;
         circuit.greeted = true;
-        circuit.ping_at = ping_at;
+        circuit.ponged_at = env.now;
         let role = circuit.role;
-        self.schedule(ping_at);
         match role {
             Role::Guest => self.unauthenticated -= 1,
             Role::Lane(at) => self.lane_ready(env, at, slot),

@@ -4,9 +4,10 @@
 //! publish, call ▶ lane ▶ circuit ═══ TCP ═══ circuit (guest) ▶ topics, procedures, mesh of the other node
 //!      answers ◀──────── circuit ═══════════ circuit ◀ answers
 //! ```
-//! A *lane* is one of the connections that this shard keeps to a node. It lasts as long as the node, and uses
-//! one *circuit* after the other. A *guest* is a circuit dialed by a shard of another node; here it acts like
-//! a session that publishes and calls. Requests go only from lane to guest, answers only back.
+//! A *lane* is one of the connections that this shard may have to a node. It lasts as long as the node, and
+//! uses one *circuit* after the other. A *guest* is a circuit dialed by a shard of another node; here it acts
+//! like a session that publishes and calls. Requests go from lane to guest, and answers back. Of all lanes of
+//! a node to another one, only the *witness* is always connected.
 //!
 //! Invariants: a guest's publications and calls stay in this node; a session's requests use one lane; a call
 //! is sent once and answered once, by its callee or the loss of its circuit; a closed circuit has no frame
@@ -20,6 +21,8 @@ mod events;
 mod faults;
 pub mod frames;
 mod greeting;
+mod holds;
+mod idle;
 pub mod lanes;
 mod memory;
 mod open;
@@ -29,6 +32,7 @@ mod routes;
 mod succession;
 mod timers;
 pub mod tls;
+mod witness;
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -41,6 +45,7 @@ use crate::mesh::{Caller, RouteSource};
 use crate::relay::output::Output;
 use crate::relay::tls::TlsConfig;
 use crate::values::Route;
+use base::ids::ShardSet;
 use base::log_limiter::LogLimiter;
 use circuit::{Circuit, Phase, Role};
 use circuits::Circuits;
@@ -52,10 +57,10 @@ use model::metrics::{Counter, Gauge};
 use model::noise::{Entropy, Terms};
 use routes::RouteExchange;
 use std::borrow::Cow;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 use std::vec::IntoIter;
-use succession::Succession;
+use succession::{Hosts, Succession};
 
 /// The configuration of a shard's connections to other nodes.
 #[derive(Clone, Debug)]
@@ -64,6 +69,8 @@ pub struct RelayConfig {
     pub terms: Terms,
     /// Number of connections to each other node, at least one.
     pub connections: usize,
+    /// How long an unused lane stays connected. Zero: all lanes are always connected.
+    pub idle_timeout: Duration,
     /// Maximum number of bytes queued for one other node.
     pub queue_max: usize,
     /// `None` if relay connections are not encrypted.
@@ -81,6 +88,15 @@ pub struct Relay {
     circuits: Circuits,
     /// By node index, `connections` for each node.
     lanes: Vec<Option<Box<Lane>>>,
+    /// The lanes that are neither open nor idle. Only these have timers.
+    unsettled: BTreeSet<usize>,
+    /// Those of them that hold frames only because they were idle, or the shard was suspended.
+    waking: BTreeSet<usize>,
+    /// For each lane, how many sessions need it to stay connected.
+    pins: BTreeMap<usize, usize>,
+    /// The shards that have witnesses.
+    witnesses: ShardSet,
+    hosts: Hosts,
     /// Guests whose handshake waits for other shards, by token.
     successions: IdMap<Succession>,
     routes: RouteExchange,
@@ -105,6 +121,12 @@ pub struct Relay {
     scratch: Vec<u8>,
     /// When [`Relay::timeout`] has something to do.
     next: Option<Instant>,
+    /// When a lane or a circuit has. Other parts of the shard use `next` too.
+    next_check: Option<Instant>,
+    /// When the next pings are sent.
+    next_beat: Option<Instant>,
+    /// A suspension of the shard was allowed for up to this time.
+    excused_until: Option<Instant>,
     /// Start and end of the last time in which the shard did not run.
     stall: Option<(Instant, Instant)>,
     finishing: bool,
@@ -127,7 +149,7 @@ pub enum Loss {
     Routes(RouteSource),
 }
 
-/// Interval of the pings that each end sends.
+/// Interval of the pings on a circuit.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// A circuit that receives nothing for this long is closed. Membership takes longer to detect a crash.
 const SILENCE_MAX: Duration = Duration::from_millis(3_500);
@@ -137,7 +159,9 @@ const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(3);
 const HOLD_TIME: Duration = Duration::from_secs(1);
 /// The same for a lane to a node that has just come: it listens once it has the state of the others.
 const FIRST_HOLD_TIME: Duration = Duration::from_secs(3);
-/// Longest pause between the attempts to connect to such a node.
+/// The same for a lane that was idle, unless its witness is down earlier. It allows for three handshakes.
+const WAKE_HOLD_TIME: Duration = Duration::from_secs(10);
+/// Longest pause between the attempts to connect after that, to a node that has just come.
 const FIRST_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// Pause before a lane connects again. It doubles with each failure, plus a random part of up to half of it.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
@@ -186,10 +210,10 @@ impl Relay {
         self.next
     }
 
-    /// Whether all circuits are closed, so that a draining shard can end.
+    /// Whether all circuits are closed and no frame waits for one, so that a draining shard can end.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.circuits.is_empty()
+        self.circuits.is_empty() && !self.is_waking()
     }
 
     /// Sizes of the tables that must be empty once all sessions have ended.
@@ -208,6 +232,12 @@ impl Relay {
     #[inline]
     pub fn schedule(&mut self, at: Instant) {
         self.next = Some(self.next.map_or(at, |next| next.min(at)));
+    }
+
+    /// Has lanes and circuits checked at this time or earlier.
+    fn schedule_check(&mut self, at: Instant) {
+        self.next_check = Some(self.next_check.map_or(at, |next| next.min(at)));
+        self.schedule(at);
     }
 
     fn circuit_mut(&mut self, conn: ConnId) -> Option<&mut Circuit> {
@@ -303,6 +333,7 @@ impl Relay {
     #[inline]
     pub fn closed(&mut self, env: &mut ShardEnv, conn: ConnId) {
         if self.circuit_mut(conn).is_some() {
+            self.excuse_suspension(env);
             self.drop_circuit(env, conn.slot);
         }
     }
@@ -382,7 +413,11 @@ impl Relay {
         self.queued_bytes -= self.shared.clear(&mut circuit.out, &mut env.pool);
         self.queued_bytes -= self.shared.end_send(circuit.sending_bytes, &mut circuit.sending_shared);
         env.partial_bytes -= circuit.partial_bytes;
-        env.metrics.count(if circuit.greeted { Counter::RelayLost } else { Counter::RelayHandshakesFailed });
+        env.metrics.count(match (circuit.is_retired, circuit.greeted) {
+            (true, _) => Counter::RelayIdleClosed,
+            (false, true) => Counter::RelayLost,
+            (false, false) => Counter::RelayHandshakesFailed,
+        });
         self.outputs.push_back(Output::Close(ConnId { slot, generation: circuit.generation }));
         match circuit.role {
             Role::Guest => {
@@ -392,6 +427,7 @@ impl Relay {
                 self.losses.push(Loss::Guest { slot, circuit: circuit.id, calls: calls.into_open() });
                 self.losses.extend(circuit.route_source().map(Loss::Routes));
             }
+            Role::Lane(_) if circuit.is_retired => self.losses.push(Loss::Circuit { slot }),
             Role::Lane(at) => {
                 env.metrics.add(Counter::DroppedRelayLost, circuit.events_queued);
                 self.losses.push(Loss::Circuit { slot });
@@ -402,7 +438,8 @@ impl Relay {
 
     /// Closes all circuits once their queued bytes are sent: the last session is gone.
     pub fn finish(&mut self, env: &mut ShardEnv) {
-        if std::mem::replace(&mut self.finishing, true) {
+        // The last sessions may have left wills on lanes that are still connecting.
+        if self.is_waking() || std::mem::replace(&mut self.finishing, true) {
             return;
         }
         for at in 0..self.lanes.len() {
@@ -419,13 +456,14 @@ impl Relay {
         let Some(circuit) = self.circuits.get_mut(slot) else { return };
         circuit.phase = Phase::Closing;
         circuit.deadline = deadline;
-        self.schedule(deadline);
+        self.schedule_check(deadline);
         self.mark_dirty(slot);
     }
 
     pub fn report(&self, env: &mut ShardEnv) {
         let open = self.circuits.iter().filter(|(_, circuit)| circuit.is_open()).count();
-        let missing = self.lanes.iter().flatten().filter(|lane| lane.is_used && !lane.is_open()).count();
+        let unsettled = self.unsettled.iter().filter_map(|at| self.lanes[*at].as_ref());
+        let missing = unsettled.filter(|lane| lane.is_missing()).count();
         let [(_, calls), (_, of_guests), ..] = self.remains();
         env.metrics.set(Gauge::RelayConnections, open as u64);
         env.metrics.set(Gauge::RelayConnectionsMissing, missing as u64);

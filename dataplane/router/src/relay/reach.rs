@@ -2,7 +2,8 @@
 //!
 //! If only the control plane of a node is down, the others keep sending to its data plane as long as they
 //! reach it. So a connection that breaks and reopens at once must not count, while the loss of a data plane
-//! must show within moments:
+//! must show within moments. Only lanes that are always connected count, and the control plane joins the
+//! reports of all shards.
 //! ```text
 //! open ── broken ──▶ still reachable ── open again ──▶ reachable
 //!   └ silent for SILENCE_MAX   └ refused, or HOLD_TIME over

@@ -2,7 +2,8 @@
 //!
 //! After a connection breaks, any shard may still have unread frames of it. Frames of the next one must not
 //! overtake them. So the shard that accepts the new connection completes its handshake only after every shard
-//! has closed the old one and received what that one's shard had passed on.
+//! has closed the old one and received what that one's shard had passed on. The same holds if the old one was
+//! closed long ago, since what it has passed on may still wait for a shard that has stalled.
 //!
 //! ```text
 //! new guest ─ Succeed ▶ every shard ─ Succeeded ▶ new guest
@@ -13,9 +14,10 @@ use crate::env::ShardEnv;
 use crate::mesh::{Item, LaneName};
 use crate::relay::Relay;
 use crate::relay::circuit::Role;
-use base::ids::{ShardId, ShardSet};
+use base::ids::{BootEpoch, ShardId, ShardSet};
 use identity::Slot;
 use model::relay::Hello;
+use std::collections::BTreeMap;
 
 /// A guest whose handshake waits for the other shards.
 #[derive(Debug)]
@@ -28,6 +30,35 @@ pub(super) struct Succession {
     barriers: i32,
 }
 
+/// For each lane of other nodes, its latest attempt and the shard of this node that accepted it.
+#[derive(Debug, Default)]
+pub(super) struct Hosts(BTreeMap<(BootEpoch, u8, u8), (u64, ShardId)>);
+
+/// Limit on the entries of [`Hosts`]. Only data planes that this node was never told of can pile up.
+const HOSTS_MAX: usize = 1 << 17;
+
+impl Hosts {
+    /// Notes the host of a new connection. Returns the host of the one that it replaces.
+    fn replace(&mut self, lane: LaneName, attempt: u64, host: ShardId) -> Option<ShardId> {
+        if self.0.len() >= HOSTS_MAX {
+            self.0.clear();
+        }
+        let latest = self.0.entry((lane.epoch, lane.shard, lane.lane)).or_insert((attempt, host));
+        (latest.0 < attempt).then(|| std::mem::replace(latest, (attempt, host)).1)
+    }
+
+    pub fn get(&self, lane: LaneName) -> Option<ShardId> {
+        self.0.get(&(lane.epoch, lane.shard, lane.lane)).map(|(_, host)| *host)
+    }
+
+    /// Forgets the lanes of a data plane that is gone.
+    pub fn forget(&mut self, epoch: BootEpoch) {
+        while let Some((&lane, _)) = self.0.range((epoch, 0, 0)..=(epoch, u8::MAX, u8::MAX)).next() {
+            self.0.remove(&lane);
+        }
+    }
+}
+
 impl Relay {
     /// Handles a guest's hello. `answer` is sent once the lane's previous connection is closed everywhere.
     pub(crate) fn succeed(&mut self, env: &mut ShardEnv, slot: Slot, hello: &Hello, answer: Hello) {
@@ -36,6 +67,7 @@ impl Relay {
         circuit.lane = Some((lane, hello.attempt));
         let id = circuit.id;
         self.give_up(env, lane, hello.attempt);
+        self.hosts.replace(lane, hello.attempt, env.me);
         let others = env.others();
         if others.is_empty() {
             return self.guest_answer(env, slot, &answer);
@@ -69,7 +101,8 @@ impl Relay {
         attempt: u64,
         token: u64,
     ) {
-        let had = self.give_up(env, lane, attempt);
+        let was_host = self.hosts.replace(lane, attempt, from) == Some(env.me);
+        let had = self.give_up(env, lane, attempt) || was_host;
         let barriers = if had { env.others().without(from) } else { ShardSet::EMPTY };
         barriers.iter().for_each(|shard| env.mesh(shard).push(Item::Barrier { origin: from, token }));
         env.mesh(from).push(Item::Succeeded { token, barriers: barriers.len() as u8 });

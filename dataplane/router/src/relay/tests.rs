@@ -54,6 +54,7 @@ pub(crate) fn shard_with(now: Instant, shards: usize, connections: usize) -> Sha
     let relay = Some(RelayConfig {
         terms: Terms { keys, env: "test".into(), purpose: Purpose::Relay },
         connections,
+        idle_timeout: Duration::from_secs(60),
         queue_max: QUEUE_MAX,
         tls: None,
         entropy: Entropy::new([1; 32]),
@@ -126,8 +127,10 @@ fn frames_without_a_circuit_are_held_within_limits() {
     }
     assert_eq!(send(&mut shard), Queued::Full);
     assert_eq!(shard.cx.relay.queued_bytes, QUEUE_MAX);
-    now += FIRST_HOLD_TIME;
-    shard.timeout(now);
+    for _ in 0..FIRST_HOLD_TIME.as_secs() {
+        now += PING_INTERVAL;
+        shard.timeout(now);
+    }
     assert_eq!(send(&mut shard), Queued::Down);
     assert_eq!(shard.cx.relay.queued_bytes, 0);
     assert_eq!(shard.cx.env.metrics.get(Counter::DroppedRelayDown), (QUEUE_MAX / 1_000) as u64);
@@ -204,8 +207,7 @@ fn open(shard: &mut Shard, now: Instant, at: usize) {
     let dial = dialled(shard).expect("it connects");
     assert!(shard.at(now, |relay, env| relay.lane_connected(env, dial, CONN)));
     let circuit = shard.cx.relay.circuit_mut(CONN).expect("a link");
-    (circuit.phase, circuit.ping_at) = (Phase::Open, now + PING_INTERVAL);
-    shard.cx.relay.schedule(now + PING_INTERVAL);
+    circuit.phase = Phase::Open;
     shard.cx.relay.lane_ready(&mut shard.cx.env, at, CONN.slot);
 }
 
@@ -303,6 +305,92 @@ fn unacknowledged_events_of_a_silent_node_count_as_lost() {
         shard.timeout(now);
     }
     assert_eq!(shard.cx.env.metrics.get(Counter::DroppedRelayLost), 3);
+}
+
+const SECOND_CONN: ConnId = ConnId { slot: Slot(6), generation: 1 };
+
+fn send_event(shard: &mut Shard, at: usize) -> Queued {
+    shard.cx.relay.lane_send(&mut shard.cx.env, at, 10, 1, |out| out.extend_from_slice(&[0; 10]))
+}
+
+/// Lets seconds pass in which every ping is answered.
+fn pass_answered(shard: &mut Shard, now: &mut Instant, seconds: u64) {
+    for _ in 0..seconds {
+        *now += PING_INTERVAL;
+        shard.timeout(*now);
+        for slot in shard.cx.relay.circuits.slots() {
+            let circuit = shard.cx.relay.circuits.get_mut(slot).expect("listed");
+            circuit.received_at = *now;
+            if let Some((ping, _)) = circuit.pinged {
+                shard.cx.relay.circuit_ponged(&mut shard.cx.env, slot, ping);
+            }
+        }
+    }
+}
+
+/// A shard with an open witness, and the second lane to its node, which is dialing for one event.
+fn waking(now: Instant) -> (Shard, usize, Dial) {
+    let mut shard = shard_with(now, 1, 2);
+    let witness = lane(&mut shard, now);
+    open(&mut shard, now, witness);
+    assert_eq!(dialled(&mut shard), None);
+    assert_eq!(send_event(&mut shard, witness + 1), Queued::Yes);
+    let dial = dialled(&mut shard).expect("it connects");
+    (shard, witness + 1, dial)
+}
+
+/// Completes the dial and the handshake of a lane. Returns the number of events that it sends.
+fn connect(shard: &mut Shard, at: usize, dial: Dial, version: u16) -> u64 {
+    assert!(shard.cx.relay.lane_connected(&mut shard.cx.env, dial, SECOND_CONN));
+    let circuit = shard.cx.relay.circuit_mut(SECOND_CONN).expect("a link");
+    (circuit.phase, circuit.version) = (Phase::Open, version);
+    shard.cx.relay.lane_ready(&mut shard.cx.env, at, SECOND_CONN.slot);
+    shard.cx.relay.circuit_mut(SECOND_CONN).expect("a link").events_queued
+}
+
+#[test]
+fn an_idle_lane_keeps_its_frames_through_a_slow_dial() {
+    let mut now = Instant::now();
+    let (mut shard, at, dial) = waking(now);
+    pass_answered(&mut shard, &mut now, WAKE_HOLD_TIME.as_secs() - 1);
+    assert_eq!(send_event(&mut shard, at), Queued::Yes);
+    assert_eq!(connect(&mut shard, at, dial, 4), 2);
+}
+
+#[test]
+fn a_lane_stays_open_for_a_carried_session_and_to_release_0_1_0() {
+    for (version, is_pinned, stays) in [(4, false, false), (4, true, true), (3, false, true)] {
+        let mut now = Instant::now();
+        let (mut shard, at, dial) = waking(now);
+        connect(&mut shard, at, dial, version);
+        (0..=u8::from(is_pinned)).for_each(|_| shard.cx.relay.pin(at));
+        shard.cx.relay.unpin(at);
+        pass_answered(&mut shard, &mut now, 70);
+        assert_eq!(shard.cx.relay.circuit_mut(SECOND_CONN).is_some(), stays);
+        assert!(is_linked(&mut shard), "the witness stays");
+    }
+}
+
+#[test]
+fn frames_after_a_suspension_take_the_next_circuit() {
+    // The circuit is lost before the suspension, or the other end closes it meanwhile.
+    for was_lost in [true, false] {
+        let mut now = Instant::now();
+        let mut shard = shard(now, 1);
+        let at = lane(&mut shard, now);
+        open(&mut shard, now, at);
+        if was_lost {
+            shard.at(now, |relay, env| relay.closed(env, CONN));
+        }
+        now += SILENCE_MAX * 2;
+        shard.at(now, |relay, env| relay.excuse_suspension(env));
+        assert_eq!(send_event(&mut shard, at), Queued::Yes);
+        shard.at(now, |relay, env| relay.closed(env, CONN));
+        shard.timeout(now);
+        shard.timeout(now + BACKOFF_MIN * 2);
+        let dial = dialled(&mut shard).expect("it connects again");
+        assert_eq!(connect(&mut shard, at, dial, 4), 1);
+    }
 }
 
 #[test]

@@ -54,8 +54,8 @@ pub(super) struct Sweeper {
     entries: usize,
     /// How many of them are withdrawals.
     withdrawals: usize,
-    /// The last void id of remote shards. It outlasts a sweep, which may miss entries that move.
-    void: BTreeMap<(BootEpoch, u8), u64>,
+    /// The last void id of other nodes. It outlasts a sweep, which may miss entries that move.
+    void: BTreeMap<BootEpoch, u64>,
     next: Option<Instant>,
     sweep: Option<Sweep>,
 }
@@ -166,8 +166,8 @@ impl Routes {
             return;
         }
         self.sweeper.next = Some(now);
-        if let Some(RouteSource { epoch, shard, id }) = void {
-            let last = self.sweeper.void.entry((epoch, shard)).or_default();
+        if let Some(RouteSource { epoch, id, .. }) = void {
+            let last = self.sweeper.void.entry(epoch).or_default();
             *last = id.max(*last);
         }
     }
@@ -183,7 +183,7 @@ impl Routes {
         if sweeper.sweep.is_none() && sweeper.next.take_if(|next| *next <= env.now).is_some() {
             let live = env.nodes.live().iter().filter_map(|node| env.nodes.get(node));
             let epochs: BTreeSet<_> = live.map(|node| node.epoch).collect();
-            sweeper.void.retain(|(epoch, _), _| epochs.contains(epoch));
+            sweeper.void.retain(|epoch, _| epochs.contains(epoch));
             let tables = sweeper.tables.iter().copied().collect();
             sweeper.sweep = Some(Sweep { tables, cursor: SweepCursor::default() });
         }
@@ -214,10 +214,10 @@ impl Routes {
         budget: usize,
     ) -> usize {
         let (realm, folded) = (&mut self.realms[index], &self.folded);
-        let is_valid = |&Entry { node, source: RouteSource { epoch, shard, id }, .. }: &Entry| {
+        let is_valid = |&Entry { node, source: RouteSource { epoch, id, .. }, .. }: &Entry| {
             folded.live.contains(node)
                 && env.nodes.get(node).is_some_and(|node| node.epoch == epoch)
-                && self.sweeper.void.get(&(epoch, shard)).is_none_or(|void| id > *void)
+                && self.sweeper.void.get(&epoch).is_none_or(|void| id > *void)
         };
         let (routes, mut changed) = (&mut realm.provisional.routes[kind as usize], Vec::new());
         let checked = routes.sweep(cursor, budget, |policy, uri, entries| {

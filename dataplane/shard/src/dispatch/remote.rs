@@ -23,6 +23,7 @@ impl Shard {
     #[inline]
     pub(crate) fn receive_from_node(&mut self, conn: ConnId, bytes: &[u8]) -> Flow {
         let cx = self.cx();
+        let was_waking = cx.relay.is_waking();
         let frames = cx.relay.receive(&mut cx.env, conn, bytes);
         if !frames.is_empty()
             && let Some(mut circuit) = cx.relay.take_frames(conn.slot)
@@ -33,6 +34,9 @@ impl Shard {
         }
         let cx = self.cx();
         cx.relay.hold_partial(&mut cx.env, conn);
+        if was_waking && !cx.relay.is_waking() {
+            takeover::lift_barriers(&mut self.sessions);
+        }
         self.end_input();
         self.flow(conn)
     }
@@ -74,7 +78,7 @@ impl Shard {
                 let node = router.cx.relay.node_of(at);
                 known(node.is_none_or(|node| meta.answer_from_node(router, node, frame.id, part)))?;
             }
-            (Kind::Hold, Role::Guest) => {
+            (Kind::Hold, _) => {
                 let &[on] = frame.extra else { return Err(BadFrame::Extra) };
                 let shards = router.cx.env.config.shards;
                 let is_ours =
@@ -144,6 +148,10 @@ impl Shard {
                     is_answer,
                     batch.bytes(id_claims),
                 );
+            }
+            Item::NodeClientIds { node, token, id_claims } => {
+                let node = router.cx.env.nodes.known(node);
+                takeover::answer_from_node(&mut self.sessions, node, token, batch.bytes(id_claims));
             }
             Item::ClientId { token, lookup, id_claim } => {
                 takeover::lookup_from_shard(&mut self.sessions, from, token, lookup, batch.bytes(id_claim));

@@ -6,7 +6,7 @@
 //! disk, the shard answers after a [will barrier](super::will_barriers).
 //! ```text
 //! shard ─▶ other shards ─ rivals ─▶ shard
-//!       ═▶ a shard of each node ─▶ its others ─ rivals ─▶ it ═ rivals ═▶ shard
+//!       ─▶ witnesses ═▶ a shard of each node ─▶ its others ─ rivals ─▶ it ═ rivals ═▶ witnesses ─▶ shard
 //! ```
 //! Within a node, the other shards are asked only if the [directory](super::directory) has the client id. A
 //! claim is in the directory of its own node before other nodes get it, so one of two claims finds the other.
@@ -263,13 +263,15 @@ fn await_will(sessions: &mut Sessions<impl WithMqtt>, token: u64, packed: &[u8])
             .any(|claim| sessions.frontends.mqtt().takeovers.barriers.delay(claim.name, token))
 }
 
-/// Follows the will that a connection has just published, if it goes to the inbox.
+/// Follows the will that a connection has just published, if it goes to the inbox or waits for a lane.
 pub(super) fn raise_barrier(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
     let name = name_of(&mut sessions.router.cx, slot);
     if let Some(continuation) = sessions.router.cx.env.lines.continuation_of_deposit(slot) {
         *continuation = Continuation::Successor(name.0);
         sessions.frontends.mqtt().takeovers.barriers.begin(name, sessions.router.cx.env.now);
         schedule_barriers(sessions);
+    } else if sessions.router.cx.relay.is_waking() {
+        sessions.frontends.mqtt().takeovers.barriers.set_end(name, sessions.router.cx.env.now);
     }
 }
 
@@ -283,6 +285,10 @@ pub(crate) fn lift_barriers(sessions: &mut Sessions<impl WithMqtt>) {
     outranked::check_outranked(sessions);
     expire_directory(sessions);
     end_late_lookups(sessions);
+    // The next connection could overtake a will or a last message whose lane is still connecting.
+    if sessions.router.cx.relay.is_waking() {
+        return;
+    }
     while let Some(rounds) = sessions.frontends.mqtt().takeovers.barriers.take_due(sessions.router.cx.env.now)
     {
         for token in rounds {
@@ -294,7 +300,7 @@ pub(crate) fn lift_barriers(sessions: &mut Sessions<impl WithMqtt>) {
 
 pub(super) fn schedule_barriers(sessions: &mut Sessions<impl WithMqtt>) {
     if let Some(at) = sessions.frontends.mqtt().takeovers.barriers.deadline() {
-        sessions.router.cx.relay.schedule(at);
+        sessions.router.cx.relay.schedule(at.max(sessions.router.cx.env.now));
     }
 }
 
@@ -324,12 +330,22 @@ pub(crate) fn claims_from_node(
             }
         }
         Role::Lane(at) => {
-            if let Some(node) = sessions.router.cx.relay.node_of(at) {
-                take_answer(sessions, frame.id, packed, |round| round.nodes.remove(node));
+            let cx = &mut sessions.router.cx;
+            if let Some((node, token)) = cx.relay.client_ids_answered(&mut cx.env, at, frame.id, packed) {
+                answer_from_node(sessions, Some(node), token, packed);
             }
         }
     }
     Ok(())
+}
+
+pub(crate) fn answer_from_node(
+    sessions: &mut Sessions<impl WithMqtt>,
+    node: Option<u16>,
+    token: u64,
+    packed: &[u8],
+) {
+    take_answer(sessions, token, packed, |round| node.into_iter().for_each(|node| round.nodes.remove(node)));
 }
 
 /// Ends the connections that these claims outrank. Returns the claims of those that outrank them.

@@ -99,6 +99,8 @@ fn execute(
     backdating: Option<Backdating>,
 ) {
     let Ok(read) = PublishProperties::read(&will.properties) else { return };
+    // A suspension causes wills, and they may come before the relay's timer has noticed it.
+    router.cx.relay.excuse_suspension(&router.cx.env);
     let (env, mut properties) = (&mut router.cx.env, Vec::new());
     read.forward(&mut properties);
     env.budget.spend(WILL_NS + will.payload.len());

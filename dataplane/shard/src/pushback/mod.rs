@@ -236,6 +236,7 @@ impl Pushback {
             Feeder::There { shard, lane, name } if shard == cx.env.me => {
                 cx.relay.hold(&mut cx.env, lane, name, on)
             }
+            Feeder::Publisher { lane, name } => cx.relay.hold_publisher(&mut cx.env, lane, name, on),
             Feeder::Here { shard, .. } | Feeder::There { shard, .. } => {
                 cx.env.mesh(shard).push(Item::Hold { feeder, on });
             }

@@ -44,5 +44,5 @@ fn feeder_of(cx: &Context<Conns>, Source { epoch, name }: Source) -> Option<Feed
     }
     let is_source = |node: &u16| env.nodes.get(*node).is_some_and(|node| node.epoch.0 == epoch);
     let lane = cx.relay.lane_of(env.nodes.live().iter().find(is_source)?, 0) as u32;
-    Some(Feeder::There { shard: env.me, lane, name })
+    Some(Feeder::Publisher { lane, name })
 }

@@ -14,6 +14,7 @@ use identity::Slot;
 use model::metrics::Counter;
 use model::resume::ResumeToken;
 use router::mesh::{Item, ToHolder, ToTunnel};
+use router::values::RealmIndex;
 
 /// Estimated cost of closing a tunnel.
 const GIVE_UP_NS: usize = 2_000;
@@ -47,6 +48,8 @@ pub(crate) enum Far {
 pub(crate) struct Tunnel {
     near: Near,
     far: Far,
+    /// The realm of a connection of this shard.
+    realm: Option<RealmIndex>,
     /// The new session that the client gets if its request is refused.
     joining: Option<Box<Joining>>,
     /// Bytes of messages that the holder has not acknowledged.
@@ -85,8 +88,12 @@ impl<F: Frontends> Resuming<'_, F> {
         let (peer_message_max, serializer) = (conn.peer_message_max, conn.serializer);
         let (framing, origin) = (conn.framing, conn.origin);
         let (near, new) = (Near::Asking { slot }, Some(Box::new(joining.clone())));
-        let tunnel = Tunnel { near, far, joining: new, unhandled: 0, frames_unacked: false };
+        let realm = Some(joining.realm);
+        let tunnel = Tunnel { near, far, realm, joining: new, unhandled: 0, frames_unacked: false };
         self.state.tunnels.insert(number, tunnel);
+        if let Far::Lane(at) = far {
+            cx.relay.pin(at);
+        }
         cx.clients.set_deadline(&cx.env, slot, ASK_TIME);
         let realm = cx.routes.realms[joining.realm].id;
         let who = &joining.user.as_ref().map(|user| user.pack_for_call(session)).unwrap_or_default();
@@ -277,6 +284,9 @@ impl<F: Frontends> Resuming<'_, F> {
 
     fn remove_tunnel(&mut self, number: u64) -> Option<Tunnel> {
         let tunnel = self.state.tunnels.remove(&number)?;
+        if let Far::Lane(at) = tunnel.far {
+            self.sessions.router.cx.relay.unpin(at);
+        }
         if let Near::Guest((_, circuit, id)) = tunnel.near {
             self.state.guests.remove(&(circuit, id));
         }
@@ -328,6 +338,19 @@ impl<F: Frontends> Resuming<'_, F> {
         self.give_up_tunnels();
     }
 
+    /// Closes the connections that carry another node's session, if this node no longer serves its realm.
+    pub(crate) fn follow_binding(&mut self) {
+        if self.sessions.take_unserved() {
+            let sessions = &*self.sessions;
+            let is_misplaced = |tunnel: &Tunnel| {
+                matches!(tunnel.far, Far::Lane(_))
+                    && tunnel.realm.is_some_and(|realm| !sessions.serves(realm))
+            };
+            let misplaced = self.state.tunnels.iter().filter(|(_, tunnel)| is_misplaced(tunnel));
+            self.state.lost.extend(misplaced.map(|(number, _)| *number));
+        }
+    }
+
     /// Closes tunnels that have lost one end, within the turn's budget.
     pub(crate) fn give_up_tunnels(&mut self) {
         while !self.sessions.is_budget_spent()
@@ -365,7 +388,7 @@ impl<F: Frontends> Resuming<'_, F> {
         };
         let number = self.sessions.router.cx.env.token();
         let near = Near::Guest(guest);
-        let tunnel = Tunnel { near, far, joining: None, unhandled: 0, frames_unacked: false };
+        let tunnel = Tunnel { near, far, realm: None, joining: None, unhandled: 0, frames_unacked: false };
         self.state.tunnels.insert(number, tunnel);
         self.state.guests.insert((circuit, id), number);
         self.send_to_holder(number, ToHolder::Ask, bytes);

@@ -12,6 +12,7 @@ mod gateway;
 mod hall;
 mod history;
 mod http;
+mod idle_lanes;
 mod inflating;
 mod limits;
 mod logins;
@@ -35,6 +36,7 @@ mod sharded;
 mod sim;
 mod slow;
 mod switches;
+mod traffic;
 
 use codec::transport::rawsocket::{self, Handshake};
 use codec::wamp::Serializer;

@@ -121,7 +121,7 @@ fn a_new_client_id_costs_one_other_shard_of_each_node_and_is_found_again() {
     for (number, next) in [(0, 0), (1, 5), (2, 9), (3, 14)] {
         let (id, before) = (format!("device {number}"), crossings(&mut rig));
         let old = Client::connect(&mut rig, number, hello(V5, &id));
-        assert!(crossings(&mut rig) - before <= 4, "a question and its answer on each node");
+        assert!(crossings(&mut rig) - before <= 6, "a round trip to the witness, and one on each node");
         Client::connect(&mut rig, next, hello(V5, &id));
         let ended = old.packets(&mut rig);
         assert!(matches!(&ended[..], [Packet::Disconnect(it)] if it.reason == Reason::SESSION_TAKEN_OVER));

@@ -437,17 +437,16 @@ impl World {
         self.pass_time();
     }
 
-    /// Every shard has said that it reaches all data planes that live, and no others.
+    /// The shards of every node have said that they reach all data planes that live, and no others.
     fn check_reached(&self) {
         let alive = || self.nodes.iter().filter(|node| node.alive);
         for node in alive() {
             let others = alive().filter(|other| other.id != node.id).map(|other| (other.id, other.epoch));
             let others: Vec<_> = others.collect();
-            for reached in &node.reached {
-                let mut reached = reached.clone();
-                reached.sort_unstable();
-                assert_eq!(reached, others, "of node {}", node.id);
-            }
+            let mut reached = node.reached.concat();
+            reached.sort_unstable();
+            reached.dedup();
+            assert_eq!(reached, others, "of node {}", node.id);
         }
     }
 
@@ -565,6 +564,9 @@ fn config(node: usize, shard: usize, shards: usize, connections: usize, seed: u6
         SlowReceiver { policy: SlowPolicy::DropOldest, queue_max: 64 << 20, ..SlowReceiver::default() };
     if let Some(relay) = &mut config.relay {
         relay.connections = connections;
+        // Lanes stay open, close at nearly every chance, or as by default.
+        relay.idle_timeout =
+            [Duration::ZERO, Duration::from_nanos(1), relay.idle_timeout][(seed % 3) as usize];
     }
     config
 }
