@@ -7,7 +7,7 @@ use cluster::discovery::kubernetes::Api;
 use dataplane::cpus::{self, Placement};
 use dataplane::io::Features;
 use local::tls::{AdminTls, Validity};
-use model::config::{Config, Discovery};
+use model::config::{Config, Cores, Discovery};
 use model::process::chain;
 use rustix::fs::{Access, access};
 use shard::secrets::{ListenerTls, SecretError, Secrets};
@@ -56,11 +56,14 @@ pub fn findings(config: &Config, allowed: &[u32], own: OwnAddresses<'_>) -> Vec<
     if let Err((fault, text)) = folder(&config.data_dir) {
         add(fault, format!("data_dir: {text}"));
     }
-    if let Err(error) = Placement::decide(&config.cores, &config.control.cpus, allowed) {
+    let cores = if config.roles.has_data_plane() { &config.cores } else { &Cores::Auto };
+    if let Err(error) = Placement::decide(cores, &config.control.cpus, allowed) {
         add(Fault::Machine, chain(&error));
     }
     // io-uring may be forbidden in a container that only checks files.
-    if let Err(error) = Features::probe() {
+    if config.roles.has_data_plane()
+        && let Err(error) = Features::probe()
+    {
         add(Fault::Temporary, chain(&error));
     }
     for (key, address, is_udp) in addresses(config) {
@@ -113,7 +116,9 @@ fn addresses(config: &Config) -> Vec<(&'static str, SocketAddr, bool)> {
     all.push(("admin.address", config.admin.address, false));
     if config.cluster.discovery != Discovery::None {
         all.push(("cluster.address", config.cluster.address, true));
-        all.push(("relay.address", config.relay_address(), false));
+        if config.roles.has_data_plane() {
+            all.push(("relay.address", config.relay_address(), false));
+        }
     }
     all
 }

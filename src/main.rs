@@ -30,12 +30,26 @@ fn perform(task: Task, options: &Options) -> Result<ExitCode, cli::Error> {
         }),
         Task::Control => serve(options, |config, process| controlplane::run(config, None, process)),
         Task::Data => serve(options, |config, process| {
+            require_role(&config, config.roles.has_data_plane(), "data plane")?;
             log_quota(&config);
             dataplane::run(config, process)
         }),
-        Task::Bridge => serve(options, bridge::process::run),
+        Task::Bridge => serve(options, |config, process| {
+            require_role(&config, config.roles.bridges(), "bridge")?;
+            bridge::process::run(config, process)
+        }),
         Task::Check { elsewhere } => check_file(options, elsewhere),
     }
+}
+
+/// Service managers do not restart a process that ends with this status.
+fn require_role(config: &Config, has_role: bool, process: &str) -> Result<(), Failure> {
+    if has_role {
+        return Ok(());
+    }
+    let roles = config.roles;
+    let reason = format!("roles: this node ({roles}) runs no {process}; do not start one, or change roles");
+    Err(Failure { status: status::BAD_CONFIG, reason })
 }
 
 fn serve(
@@ -79,17 +93,21 @@ fn serve(
     })
 }
 
-/// Applies the cgroup's CPU quota: with `cores = "auto"` there is one shard per whole CPU of the quota.
+/// Applies the cgroup's CPU quota: with `cores = "auto"` there is one shard per whole CPU of the quota. A
+/// node that serves no clients has one shard.
 fn apply_quota(config: &mut Config) {
+    let shards_max = if config.roles.serves_clients() { usize::MAX } else { 1 };
     if config.cores == Cores::Auto
-        && let Some(cpus) = quota::shard_cpus(&config.data_dir)
+        && let Some(cpus) = quota::shard_cpus(&config.data_dir, shards_max)
     {
         config.cores = Cores::Quota(cpus.to_vec());
     }
 }
 
 fn log_quota(config: &Config) {
-    if let Cores::Quota(cpus) = &config.cores {
+    if let Cores::Quota(cpus) = &config.cores
+        && config.roles.serves_clients()
+    {
         tracing::info!(
             shards = cpus.len(),
             cpus = cpus::list_text(cpus),
@@ -107,7 +125,9 @@ fn check_file(options: &Options, elsewhere: bool) -> Result<ExitCode, cli::Error
     remarks.iter().for_each(|remark| print_message(&format!("warning: {remark}")));
     check::certificate_warnings(&config).for_each(|text| print_message(&format!("warning: {text}")));
     // The node's environment may have secrets that this one lacks.
-    if let Err(reason) = bridge::plan::check(&config.outbound) {
+    if config.runs_bridge()
+        && let Err(reason) = bridge::plan::check(&config.outbound)
+    {
         print_message(&format!("warning: the bridge would not start here: {reason}"));
     }
     let mut failed = false;

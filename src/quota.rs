@@ -8,14 +8,14 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::Path;
 use std::sync::OnceLock;
 
-/// The CPUs for the shards; `None` if there is no quota or it covers all CPUs. Computed only once, because
+/// The CPUs for at most `shards_max` shards; `None` if that is all CPUs. Computed only once, because
 /// later this process avoids the CPUs of the shards, which would look like a smaller quota.
-pub fn shard_cpus(data_dir: &Path) -> Option<&'static [u32]> {
+pub fn shard_cpus(data_dir: &Path, shards_max: usize) -> Option<&'static [u32]> {
     static SHARD_CPUS: OnceLock<Option<Vec<u32>>> = OnceLock::new();
     let read = || {
         let allowed = dataplane::cpus::allowed().ok()?;
         // The smaller of the CPU affinity and the cgroup's CPU quota (version 1 or 2), rounded down.
-        let cpus_max = std::thread::available_parallelism().ok()?.get();
+        let cpus_max = std::thread::available_parallelism().ok()?.get().min(shards_max);
         let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         let mut hasher = DefaultHasher::new();
         (host, data_dir).hash(&mut hasher);

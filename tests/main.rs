@@ -27,6 +27,8 @@ mod releases;
 mod restarts;
 mod resumption;
 mod retained;
+mod roles;
 mod rules;
 mod tls;
+mod traffic;
 mod websocket;

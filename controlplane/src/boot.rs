@@ -22,6 +22,7 @@ use drivers::io::inbox::{InboxHandle, LoadError};
 use drivers::io::membership::{self, MembershipError};
 use drivers::io::packet::Listener;
 use drivers::io::placement::{self, control_cpus, shard_cpus};
+use drivers::io::profiles::{Profile, Profiles};
 use drivers::io::{coordination, inbox, issuers, ports, uplink};
 use drivers::node::LocalNode;
 use drivers::reload::{Facts, Reload};
@@ -159,7 +160,8 @@ pub fn run(boot: Boot) -> Result<(), BootError> {
     })?;
     let allowed = placement::allowed().map_err(folder)?;
     let shards = shard_cpus(&boot.config.cores, &allowed);
-    let own = control_cpus(&boot.config.control.cpus, &shards, &allowed);
+    let reserved = placement::reserved(boot.config.roles, &shards);
+    let own = control_cpus(&boot.config.control.cpus, reserved, &allowed);
     placement::bind_all(&own).map_err(|source| BootError::Cpus { cpus: placement::show(&own), source })?;
 
     let settings = db::Settings::of(&boot.config);
@@ -181,7 +183,8 @@ async fn serve(
 ) -> Result<(), BootError> {
     let Boot { config, data, stop, process } = boot;
     let admin_tls = AdminTls::read(&config)?;
-    if data.is_some() {
+    let roles = config.roles;
+    if data.is_some() && roles.bridges() {
         bridge::plan::check(&config.outbound).map_err(BootError::Bridge)?;
     }
     let mut catalog = Catalog::new(&config.realms, config.limits.realms_max)?;
@@ -209,7 +212,9 @@ async fn serve(
         cluster.as_mut().map(|cluster| cluster.split_off(&[Channel::Partitions, Channel::Inbox]));
     let peers = cluster.as_mut().map(|cluster| cluster.split_off(&[Channel::Coordination]));
     let (coordination, deliveries) = coordination::start(&config, NodeId(store.actor().node), peers)?;
-    let node = LocalNode::new(std::process::id(), catalog, Policy::of(&config), version_last);
+    let node =
+        LocalNode::new(std::process::id(), catalog, Policy::of(&config), version_last).with_roles(roles);
+    let node = node.in_domain(&config.cluster.failure_domain);
     let settings = cluster::Settings {
         node: NodeId(store.actor().node),
         epoch,
@@ -233,7 +238,8 @@ async fn serve(
     if !declared.is_empty() {
         control_plane.await_files();
     }
-    let (mut driver, handle, uplink_state) = Driver::new(control_plane, store.clone(), cluster);
+    let profiles = Profiles::new(Profile { roles, tags: config.tags.clone() });
+    let (mut driver, handle, uplink_state) = Driver::new(control_plane, store.clone(), cluster, profiles);
     let inbox =
         inbox::start(sessions, partition_peers, &mut driver, handle.clone()).map_err(BootError::Runtime)?;
     let facts = Arc::new(Facts {
@@ -242,6 +248,7 @@ async fn serve(
         address,
         data_dir: data_dir.clone(),
         supervise: data.is_some(),
+        roles,
         allowed: allowed.clone(),
     });
     let first = FirstAdmin::new(&config)?;
@@ -292,8 +299,27 @@ async fn serve(
     });
     info!(%address, "control plane started");
 
-    let Some(launch) = data else {
+    if data.is_none() {
         serves();
+    }
+    if !roles.has_data_plane() {
+        stopped(&mut stop.clone()).await;
+        inbox.announce_departure();
+    } else if let Some(launch) = data {
+        let bridge = BridgeSupervisor::new(&launch.program, launch.arguments.get(1..).unwrap_or_default());
+        let command = DataCommand {
+            program: launch.program,
+            arguments: launch.arguments,
+            cpus: allowed,
+            lock: data_dir.join(DATA_LOCK),
+            drain_max,
+        };
+        tokio::spawn(departure);
+        let data_plane = Supervisor::new(command, uplink_state, stop.clone(), handle.clone()).run();
+        if let SupervisorEnd::GaveUp(status) = bridge.beside(data_plane, &data_dir, needs_bridge).await {
+            return Err(BootError::GaveUp { status });
+        }
+    } else {
         // The data plane keeps running, and other nodes keep its routes, as after a crash of the control
         // plane.
         stopped(&mut stop.clone()).await;
@@ -302,19 +328,6 @@ async fn serve(
         settle(&handle, false, stop.clone()).await;
         unless_hurried(inbox.settle(), stop).await;
         return ended();
-    };
-    let bridge = BridgeSupervisor::new(&launch.program, launch.arguments.get(1..).unwrap_or_default());
-    let command = DataCommand {
-        program: launch.program,
-        arguments: launch.arguments,
-        cpus: allowed,
-        lock: data_dir.join(DATA_LOCK),
-        drain_max,
-    };
-    tokio::spawn(departure);
-    let data_plane = Supervisor::new(command, uplink_state, stop.clone(), handle.clone()).run();
-    if let SupervisorEnd::GaveUp(status) = bridge.beside(data_plane, &data_dir, needs_bridge).await {
-        return Err(BootError::GaveUp { status });
     }
     coordination.hand_over().await;
     settle(&handle, true, stop.clone()).await;

@@ -14,7 +14,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} serves no clients. /ready says why."
+          summary: "{{ $labels.instance }} is not ready. /ready says why."
 
       - alert: SignalboxStoreFailed
         expr: signalbox_store_poisoned == 1

@@ -3,7 +3,7 @@
 mod confirmed;
 mod connections;
 mod endings;
-mod fixture;
+pub mod fixture;
 mod flow;
 mod load;
 mod logins;

@@ -17,6 +17,7 @@ pub mod process;
 pub mod realm;
 pub mod relay;
 pub mod resume;
+pub mod roles;
 pub mod rules;
 pub mod security;
 pub mod share;

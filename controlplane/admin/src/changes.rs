@@ -29,6 +29,7 @@ pub async fn reload(reload: Reload, asker: &Asker) -> Result<Reloaded, Failure> 
 pub async fn restart_data(node: &Node) -> Result<Restarting, Failure> {
     let epoch = node.reload.restart_data().await.map_err(|error| match error {
         RestartError::Config(_) => fail(StatusCode::BAD_REQUEST, error),
+        RestartError::NotNeeded => fail(StatusCode::CONFLICT, error),
         RestartError::NoDataPlane => fail(StatusCode::SERVICE_UNAVAILABLE, error),
     })?;
     Ok(Restarting { epoch: hex(epoch.0), supervised: node.facts.supervise })

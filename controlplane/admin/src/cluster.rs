@@ -11,6 +11,7 @@ use cluster::swim::identity::Identity;
 use cluster::swim::{ForgetError, State};
 use cluster::{BroadcastStatus, ClaimsStatus, ExchangeStatus, MemberStatus};
 use drivers::io::driver::View;
+use drivers::io::profiles::Profile;
 use drivers::io::swim::{JoinError, MembershipHandle, MembershipView};
 use model::metrics::Gauge;
 use model::security::order::Asker;
@@ -145,7 +146,7 @@ fn render(view: &View<'_>, members: MembershipView) -> Cluster {
         data_epoch: data.map(|data| hex(data.epoch.0)),
         shards: data.map(|data| data.shards),
         routes: status.claims.routes,
-        ..identity(&members.local, if members.left { State::Left } else { State::Alive })
+        ..identity(&members.local, view.profiles.own(), if members.left { State::Left } else { State::Alive })
     };
     let membership = Some(Membership {
         env: members.env,
@@ -164,11 +165,12 @@ fn render(view: &View<'_>, members: MembershipView) -> Cluster {
         broadcast: broadcast(status.broadcast),
         relays: Relays { open: sum(Gauge::RelayConnections), missing: sum(Gauge::RelayConnectionsMissing) },
     });
-    let nodes = [own].into_iter().chain(status.members.into_iter().map(|it| row(it, &detours))).collect();
+    let others = status.members.into_iter().map(|it| row(view, it, &detours));
+    let nodes = [own].into_iter().chain(others).collect();
     Cluster { configured: true, nodes, membership, ..Cluster::default() }
 }
 
-fn row(status: MemberStatus, detours: &BTreeMap<NodeId, NodeId>) -> types::Node {
+fn row(view: &View<'_>, status: MemberStatus, detours: &BTreeMap<NodeId, NodeId>) -> types::Node {
     let seconds = |since: Instant| since.elapsed().as_secs();
     types::Node {
         relay: status.relay,
@@ -186,12 +188,12 @@ fn row(status: MemberStatus, detours: &BTreeMap<NodeId, NodeId>) -> types::Node 
             routes_whole: status.claims_whole,
             detour_through: detours.get(&status.member.identity.id()).map(ToString::to_string),
         }),
-        ..identity(&status.member.identity, status.member.state)
+        ..identity(&status.member.identity, &view.profiles.of(&status.member.identity), status.member.state)
     }
 }
 
 /// A node's description of itself.
-fn identity(identity: &Identity, liveness: State) -> types::Node {
+fn identity(identity: &Identity, profile: &Profile, liveness: State) -> types::Node {
     let about = &identity.about;
     types::Node {
         id: identity.node.to_string(),
@@ -201,6 +203,8 @@ fn identity(identity: &Identity, liveness: State) -> types::Node {
         version: about.version.clone(),
         protocol: vec![about.protocol.0, about.protocol.1],
         failure_domain: about.domain.clone(),
+        roles: profile.roles.names().map(str::to_owned).collect(),
+        tags: profile.tags.iter().map(str::to_owned).collect(),
         boot_epoch: hex(identity.epoch),
         store_epoch: hex(about.store_epoch),
         generation: identity.generation,

@@ -83,6 +83,7 @@ mod tests {
             address: "10.0.0.1:18081".parse().unwrap(),
             data_dir: "/".into(),
             supervise: true,
+            roles: model::roles::Roles::ALL,
             allowed: vec![],
         };
         let headers = headers.iter().map(|(name, value)| {

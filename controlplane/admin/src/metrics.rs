@@ -16,6 +16,7 @@ use drivers::io::{inbox, proc};
 use drivers::node::Stats;
 use drivers::reload::Facts;
 use model::metrics::{Counter, Gauge, INSIDE_MICROS, INSIDE_SLOTS};
+use model::roles::Roles;
 use prometheus::proto::{Metric, MetricType};
 use std::collections::HashMap;
 use std::sync::atomic::AtomicU64;
@@ -71,9 +72,13 @@ pub fn render(
 fn process(text: &mut Text, view: &View<'_>, facts: &Facts) {
     text.gauge(
         "signalbox_ready",
-        "1 while clients are served.",
+        "1 while the node is ready: it serves clients, if that is one of its roles.",
         u8::from(view.control_plane.ready().is_ok()),
     );
+    text.head("signalbox_role", MetricType::GAUGE, "1 for each role that the node has, 0 for the others.");
+    for role in Roles::NAMES {
+        text.sample(&[("role", role)], u8::from(facts.roles.names().any(|own| own == role)));
+    }
     let uptime = view.now.saturating_duration_since(facts.started).as_secs_f64();
     text.gauge("signalbox_uptime_seconds", "Seconds since the control plane started.", uptime);
     let pids = [("control", Some(facts.pid)), ("data", view.node.data_plane().map(|data| data.pid))];

@@ -22,7 +22,7 @@ pub fn index(headers: &HeaderMap) -> Response {
     ([(VARY, "Accept")], page).into_response()
 }
 
-/// 200 while clients are served, 503 with the reason while they are not. A second line reports a wrong clock.
+/// 200 while the node fulfils its roles, otherwise 503 with the reason. A second line reports a wrong clock.
 pub async fn ready(handle: &Handle) -> Result<Response, Failure> {
     let ready =
         handle.view(|view| view.control_plane.ready().map(|()| view.control_plane.cluster().clocks()));
@@ -63,6 +63,8 @@ fn render(view: &View<'_>, Node { store, facts, reload, .. }: &Node) -> Status {
         not_ready_because: view.control_plane.ready().err().map(|reason| reason.to_string()),
         uptime_seconds: view.now.saturating_duration_since(facts.started).as_secs(),
         data_dir: facts.data_dir.display().to_string(),
+        roles: facts.roles.names().map(str::to_owned).collect(),
+        tags: view.profiles.own().tags.iter().map(str::to_owned).collect(),
         control_plane: ControlPlane {
             pid: facts.pid,
             cpus: placement::allowed().unwrap_or_default(),

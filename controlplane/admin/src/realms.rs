@@ -132,6 +132,7 @@ fn check_keys(left: &Map<String, Value>) -> Result<(), String> {
 async fn in_force(name: String, change: Option<Result<Change, ChangeError>>) -> Result<RealmChange, Failure> {
     let change = change.ok_or(Stopping)?.map_err(|error| fail(status_of(&error), error))?;
     let note = match change.taken {
+        None if !change.needs_data_plane => Some("stored, and sent to the nodes that have a data plane"),
         None => Some("stored; no data plane is linked, the next one will use it"),
         Some(taken) => match timeout(TAKEN_MAX, taken).await {
             Ok(Ok(())) => None,

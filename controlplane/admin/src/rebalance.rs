@@ -2,10 +2,10 @@
 //!
 //! A node can only disconnect a client. Its load balancer, or the client itself, picks the next node.
 
-use crate::reply::invalid;
+use crate::reply::{hex, invalid};
 use crate::sessions::{all_rows, ask_router};
 use base::uri::wamp;
-use drivers::io::driver::Handle;
+use drivers::io::driver::{Handle, View};
 use model::security::order::{ADMIN_REALM, Reply};
 use procedures::table::ClusterRebalance;
 use procedures::types::{NodeSessions, Rebalancing};
@@ -33,7 +33,8 @@ pub async fn step(handle: &Handle, asked: ClusterRebalance) -> Result<Rebalancin
         let text = "a node has not answered, or is of release 0.1.0; see `signalbox cluster members`";
         return Err(Reply::failed(wamp::UNAVAILABLE, text));
     }
-    let serving = rows.into_iter().filter(|(_, row)| !row.draining);
+    let closed = handle.view(without_listeners).await.unwrap_or_default();
+    let serving = rows.into_iter().filter(|(epoch, row)| !row.draining && !closed.contains(epoch));
     let nodes =
         serving.map(|(data_epoch, row)| NodeSessions { data_epoch, sessions: row.holders, leaving: 0 });
     let step = plan(nodes.collect(), asked.keep, rate * STEP_MS / 1_000);
@@ -44,6 +45,16 @@ pub async fn step(handle: &Handle, asked: ClusterRebalance) -> Result<Rebalancin
         ask_router(handle, ADMIN_REALM, "survey.shed".to_owned(), json!([]), order).await?;
     }
     Ok(step)
+}
+
+/// The epochs of the data planes whose nodes lack the role "clients".
+fn without_listeners(view: &View<'_>) -> Vec<String> {
+    let own = (view.node.roles(), view.node.data_plane().map(|data| data.epoch.0));
+    let members = view.cluster().members.into_iter();
+    let others = members
+        .map(|it| (view.profiles.of(&it.member.identity).roles, it.data_plane.map(|(epoch, _)| epoch)));
+    let closed = others.chain([own]).filter(|(roles, _)| !roles.serves_clients());
+    closed.filter_map(|(_, epoch)| epoch.map(hex)).collect()
 }
 
 /// Divides `count_max` departures among the nodes, by how far each is above `keep` and the mean.

@@ -199,6 +199,7 @@ impl Coordinator {
             | Channel::Coordination
             | Channel::Inbox
             | Channel::Partitions
+            | Channel::Profile
             | Channel::Detour => Ok(()),
         };
         if let Err(reason) = taken {

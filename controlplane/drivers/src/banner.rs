@@ -4,6 +4,7 @@ use crate::control_plane::RELAY;
 use crate::io::placement::show;
 use crate::node::{DataPlane, LocalNode};
 use model::config::{Config, Discovery};
+use model::roles::Roles;
 use model::security::order::ADMIN_REALM;
 use model::snapshot::Anonymous;
 use std::fmt::Write;
@@ -23,14 +24,22 @@ pub struct Environment {
 /// How the address of a Unix-domain socket begins.
 const UNIX: &str = "unix:";
 
-/// The lines printed when a data plane has come to serve.
-pub fn banner(node: &LocalNode, data: &DataPlane, environment: &Environment) -> String {
+/// The lines printed when a data plane has come to serve, or a node that needs none is ready.
+pub fn banner(node: &LocalNode, environment: &Environment) -> String {
     let mut out = String::new();
     // Writing to a string cannot fail.
     let mut line = |name: &str, text: &str| _ = writeln!(out, "  {name:<9} {text}");
-    let relay = data.listeners.iter().find(|(transport, _)| transport == RELAY).map(|(_, address)| address);
+    let data = node.data_plane();
+    let listeners = data.map_or(&[][..], |data| &data.listeners);
+    let relay = listeners.iter().find(|(transport, _)| transport == RELAY).map(|(_, address)| address);
     let config = &environment.config;
-    let clients = data.listeners.iter().filter(|(transport, _)| transport != RELAY);
+    if node.roles() != Roles::ALL {
+        line("roles", &node.roles().to_string());
+    }
+    if !config.tags.is_empty() {
+        line("tags", &config.tags.to_string());
+    }
+    let clients = listeners.iter().filter(|(transport, _)| transport != RELAY);
     for (index, (transport, address)) in clients.enumerate() {
         let configured =
             config.listeners.get(index).filter(|listener| listener.transport.name() == transport);
@@ -57,18 +66,23 @@ pub fn banner(node: &LocalNode, data: &DataPlane, environment: &Environment) -> 
     let s = if config.admin.tls_files().is_some() { "s" } else { "" };
     line("admin", &format!("http{s}://{}/status (also /ping, /ready, /metrics, /realms)", environment.admin));
     line("console", &format!("http{s}://{}/ in a browser", environment.admin));
-    line("shards", &shards(data, &environment.shard_cpus));
+    if let Some(data) = data {
+        line("shards", &shards(data, &environment.shard_cpus));
+    }
     line("control", &format!("CPUs {}", show(&environment.control_cpus)));
-    let (open, closed) = access(node);
-    line("open", &open);
-    line("closed", &closed);
+    if node.roles().serves_clients() {
+        let (open, closed) = access(node);
+        line("open", &open);
+        line("closed", &closed);
+    }
     if config.cluster.discovery != Discovery::None {
         let (env, address) = (&config.cluster.env, config.cluster.advertised());
         let relay = relay.map_or_else(|| "no relay".to_owned(), |relay| format!("relay on tcp {relay}"));
         line("cluster", &format!("{env} on udp and tcp {address}, {relay}"));
     }
     line("data", &shown_path(&config.data_dir));
-    line("pids", &format!("control plane {}, data plane {}", environment.pid, data.pid));
+    let data = data.map_or_else(|| "no data plane".to_owned(), |data| format!("data plane {}", data.pid));
+    line("pids", &format!("control plane {}, {data}", environment.pid));
     format!("Signalbox {} serves\n{out}", env!("CARGO_PKG_VERSION"))
 }
 
@@ -167,7 +181,7 @@ mod tests {
             pid: 6,
             config,
         };
-        let text = banner(&node, node.data_plane().unwrap(), &environment);
+        let text = banner(&node, &environment);
         let expected = format!(
             "Signalbox {} serves
   connect   ws://127.0.0.1:80/x

@@ -117,7 +117,9 @@ impl ControlPlane {
             outputs: VecDeque::new(),
         };
         if plane.cluster.waiting().is_some() {
-            plane.cluster.await_data_plane();
+            if plane.node.roles().has_data_plane() {
+                plane.cluster.await_data_plane();
+            }
             plane.node.hold(true);
         }
         plane

@@ -21,6 +21,7 @@ use model::config::{
 };
 use model::process::{Process, Starter, chain};
 use model::realm::RealmConfig;
+use model::roles::Roles;
 use model::security::order::Reply;
 use model::tls::{FileWatch, TlsFileError};
 use rustix::process::{Pid, Signal};
@@ -48,6 +49,7 @@ pub struct Facts {
     pub data_dir: PathBuf,
     /// This process started the data plane and forwards reloads to it.
     pub supervise: bool,
+    pub roles: Roles,
     /// The CPUs that the node may run on.
     pub allowed: Vec<u32>,
 }
@@ -79,6 +81,8 @@ pub enum RestartError {
     Config(String),
     #[error("no data plane is linked")]
     NoDataPlane,
+    #[error("this node's roles need no data plane; to change roles, restart the whole node")]
+    NotNeeded,
 }
 
 /// Loads security files and API specifications, given the realms of the configuration.
@@ -139,7 +143,7 @@ impl Reload {
             drain_max,
             pending: watch::Sender::default(),
             http_head_max: watch::Sender::new(config.limits.http_head_max),
-            needs_bridge: watch::Sender::new(config.outbound.needs_bridge()),
+            needs_bridge: watch::Sender::new(config.runs_bridge()),
             admin_tls: watch::Sender::new(admin_tls),
             warnings: watch::Sender::new(config.warnings()),
             certificates: watch::Sender::new(Validity::read_all(&config)),
@@ -235,6 +239,9 @@ impl Reload {
     /// Prints the banner whenever a data plane begins to serve, and logs how its settings differ from the
     /// configuration.
     pub async fn follow_data_planes(self, mut link: watch::Receiver<UplinkState>) {
+        if !self.facts.roles.has_data_plane() {
+            return self.announce_when_ready().await;
+        }
         let mut served = 0;
         loop {
             let is_first = served == 0;
@@ -274,6 +281,22 @@ impl Reload {
         }
     }
 
+    /// For a node without a data plane.
+    async fn announce_when_ready(&self) {
+        loop {
+            match self.handle.view(|view| view.control_plane.ready().is_ok()).await {
+                Some(true) => break,
+                Some(false) => tokio::time::sleep(LINKED_POLL).await,
+                None => return,
+            }
+        }
+        let config = self.state.lock().await.config.clone();
+        self.announce(&config, false).await;
+        if self.facts.supervise {
+            (self.process.serves)();
+        }
+    }
+
     /// Reloads the configuration and applies what can change at run time. `forward`: the data plane reloads
     /// too.
     ///
@@ -286,7 +309,7 @@ impl Reload {
         let tls = on_thread(move || read_tls(&files).map_err(|error| chain(&error)));
         let (tls, certificates) = tls.await?;
         // A bridge that others start has its own environment.
-        if self.facts.supervise {
+        if self.facts.supervise && self.facts.roles.bridges() {
             let (check, outbound) = (self.check_bridge, config.outbound.clone());
             on_thread(move || check(&outbound)).await?;
         }
@@ -323,9 +346,10 @@ impl Reload {
         if !control.is_empty() {
             warn!(keys = list(&control), "not in force before the control plane starts again");
         }
-        self.needs_bridge.send_replace(config.outbound.needs_bridge());
+        self.needs_bridge.send_replace(self.facts.roles.bridges() && config.outbound.needs_bridge());
         state.config = config;
         drop(state);
+        let forward = forward && self.facts.roles.has_data_plane();
         let mut note = if forward { self.hang_up().await.err() } else { None };
         if let Some(reason) = note {
             warn!("only the control plane has read its configuration again: {reason}");
@@ -347,6 +371,13 @@ impl Reload {
     /// There is none, or another one would not start; nothing was changed.
     pub async fn restart_data(&self) -> Result<BootEpoch, RestartError> {
         let config = self.read().await.map_err(RestartError::Config)?;
+        if !self.facts.roles.has_data_plane() {
+            return Err(RestartError::NotNeeded);
+        }
+        if !config.roles.has_data_plane() {
+            let reason = "the configured roles need no data plane; restart the whole node";
+            return Err(RestartError::Config(reason.to_owned()));
+        }
         let in_use = self.data_plane().await.ok_or(RestartError::NoDataPlane)?;
         let mut own: Vec<SocketAddr> =
             in_use.listeners.iter().filter_map(|(_, address)| address.parse().ok()).collect();
@@ -418,7 +449,8 @@ impl Reload {
     /// Prints or logs that the node serves. `placed`: the shards run on the configured CPUs.
     async fn announce(&self, config: &Config, placed: bool) {
         let shards = shard_cpus(&config.cores, &self.facts.allowed);
-        let own = control_cpus(&config.control.cpus, &shards, &self.facts.allowed);
+        let reserved = placement::reserved(self.facts.roles, &shards);
+        let own = control_cpus(&config.control.cpus, reserved, &self.facts.allowed);
         // They may have been on other CPUs before.
         if placed
             && placement::allowed().ok().as_ref() != Some(&own)
@@ -429,13 +461,16 @@ impl Reload {
         let (admin, pid, config) = (self.facts.address, self.facts.pid, config.clone());
         let environment = banner::Environment { shard_cpus: shards, control_cpus: own, admin, pid, config };
         let text = self.handle.view(move |view| {
-            let data = view.node.data_plane()?;
+            let data = view.node.data_plane();
+            if data.is_none() && view.node.roles().has_data_plane() {
+                return None;
+            }
             if environment.config.log.json {
-                let (pid, listeners) = (data.pid, &data.listeners);
+                let (pid, listeners) = data.map_or((pid, &[][..]), |data| (data.pid, &data.listeners[..]));
                 info!(pid, ?listeners, %admin, "the node serves");
                 return None;
             }
-            Some(banner(view.node, data, &environment))
+            Some(banner(view.node, &environment))
         });
         if let Some(text) = text.await.flatten() {
             let mut out = io::stdout().lock();

@@ -21,6 +21,7 @@ use local::admin::{LONG_ORDER_MAX, OPERATOR_FILE};
 use local::security_files;
 use model::config::{Config, RealmConfig};
 use model::process::chain;
+use model::roles::Roles;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use procedures::table::{ListRealms, LoadSecurity, PutRealm, ReloadConfig, RemoveRealm, ShowStatus};
 use procedures::types::{RealmChange, RealmSettings, Status};
@@ -65,7 +66,8 @@ pub fn status(config: &Config) -> Output {
 }
 
 /// `signalbox realm add`
-pub fn realm_add(config: &Config, realm: RealmConfig) -> Output {
+pub fn realm_add(config: &Config, realm: crate::grammar::RealmArgs) -> Output {
+    let realm = RealmConfig::try_from(realm).map_err(|error| OperatorError::Refused(error.to_string()))?;
     let settings = json!(RealmSettings::from(&realm));
     call(config, PutRealm { realm: realm.name, settings }).map(|change| changed("added", change))
 }
@@ -145,6 +147,10 @@ fn show_status(status: Status) -> String {
     line("ready", status.not_ready_because.map_or("yes".into(), |reason| format!("no: {reason}")));
     line("uptime", show_seconds(status.uptime_seconds));
     line("data folder", status.data_dir);
+    line("roles", show_roles(&status.roles));
+    if !status.tags.is_empty() {
+        line("tags", status.tags.join(","));
+    }
     let memory = show_bytes(control.memory_bytes.unwrap_or(0));
     line("control plane", format!("pid {}, {memory}, CPUs {}", control.pid, json!(control.cpus)));
     if let Some(data) = status.data_plane {
@@ -171,6 +177,14 @@ fn show_status(status: Status) -> String {
     line("store", format!("{state}, {} used", show_bytes(store.used_bytes)));
     changes::needs_restart(&status.needs_restart).for_each(|text| line("not in force", text));
     out
+}
+
+fn show_roles(roles: &[String]) -> String {
+    match roles {
+        [] => "seed".to_owned(),
+        _ if *roles == Roles::NAMES => "all".to_owned(),
+        _ => roles.join(","),
+    }
 }
 
 fn show_seconds(seconds: u64) -> String {

@@ -3,6 +3,7 @@
 use super::client::Wire;
 use super::{eventually, http};
 use codec::transport::Framing;
+use model::roles::Roles;
 use serde_json::Value;
 use std::fs::File;
 use std::net::SocketAddr;
@@ -14,6 +15,9 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 pub struct Setup {
     /// CPUs of the shards; by default the first two this process may use.
     pub cores: String,
+    /// Without "clients" the node gets no listeners.
+    pub roles: Roles,
+    pub tags: Vec<String>,
     /// TOML keys added to both listeners.
     pub listener: String,
     /// TOML keys added to the WebSocket listener.
@@ -34,7 +38,8 @@ impl Default for Setup {
         let cores = cpus.iter().take(2).map(u32::to_string).collect::<Vec<_>>().join(",");
         let [listener, websocket, admin, tables] = [const { String::new() }; 4];
         let binary = super::built::signalbox();
-        Self { cores, listener, websocket, admin, tables, environment: vec![], binary }
+        let (roles, tags, environment) = Default::default();
+        Self { cores, roles, tags, listener, websocket, admin, tables, environment, binary }
     }
 }
 
@@ -49,15 +54,21 @@ impl Setup {
     }
 
     fn text(&self, data_dir: &Path) -> String {
-        let Self { cores, listener, websocket, admin, tables, .. } = self;
+        let Self { cores, roles, tags, listener, websocket, admin, tables, .. } = self;
         let any = "address = \"127.0.0.1:0\"";
-        format!(
-            "data_dir = {data_dir:?}\ncores = {cores:?}\n\
-             [admin]\n{any}\n{admin}\n\
-             [[listener]]\ntransport = \"websocket\"\n{any}\n{listener}\n{websocket}\n\
-             [[listener]]\ntransport = \"rawsocket\"\n{any}\n{listener}\n\
-             {tables}\n"
-        )
+        let mut text = format!("data_dir = {data_dir:?}\ncores = {cores:?}\n");
+        // Release 0.1.0 knows neither key.
+        if *roles != Roles::ALL || !tags.is_empty() {
+            text += &format!("roles = {:?}\ntags = {tags:?}\n", Vec::from_iter(roles.names()));
+        }
+        text += &format!("[admin]\n{any}\n{admin}\n");
+        if roles.serves_clients() {
+            text += &format!(
+                "[[listener]]\ntransport = \"websocket\"\n{any}\n{listener}\n{websocket}\n\
+                 [[listener]]\ntransport = \"rawsocket\"\n{any}\n{listener}\n"
+            );
+        }
+        text + tables + "\n"
     }
 }
 
@@ -124,6 +135,9 @@ impl Node {
             let answer = http::get(self.admin()?, "/ready").ok()?;
             (answer.status == 200).then_some(())
         });
+        if !self.setup.roles.serves_clients() {
+            return;
+        }
         let status = self.status();
         let address = |name: &str| {
             let listeners = status["data_plane"]["listeners"].as_array().expect("status names the listeners");

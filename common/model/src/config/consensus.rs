@@ -19,8 +19,8 @@ table! {
         /// The value must be more than half the number of nodes that set it. Otherwise each side of a network
         /// split could form its own consensus core.
         bootstrap_expect: u8 = 0, Integer(0, 9), Control;
-        /// Whether this node may become a voter or a standby. Its clients can use locks, names and the `raft`
-        /// store either way.
+        /// Whether this node may become a voter or a standby; `roles` must have `"voter"` too. Its clients
+        /// can use locks, names and the `raft` store either way.
         eligible: bool = true, Boolean, Control;
         /// Nodes with a lower number become voters first, within the spread over `cluster.failure_domain`.
         priority: u32 = 100, Integer(0, 1_000_000), Control;

@@ -16,6 +16,7 @@ use super::realm;
 use super::security::SecurityConfig;
 use super::session::{Http, Limits, Logins, Resume, SlowReceiver, Timeouts};
 use crate::realm::RealmConfig;
+use crate::roles::{Roles, Tags};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -61,6 +62,8 @@ pub const TABLES: &[&Table] = &[
 pub struct Config {
     pub data_dir: PathBuf,
     pub cores: Cores,
+    pub roles: Roles,
+    pub tags: Tags,
     pub control: Control,
     pub memory: Memory,
     pub listeners: Vec<Listener>,

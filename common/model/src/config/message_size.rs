@@ -6,9 +6,17 @@ use super::node::Memory;
 use super::reader::Source;
 use super::session::{Limits, SlowReceiver};
 
+impl Config {
+    /// The longest message that the node accepts. Without listeners, only its bridge sends any.
+    pub fn message_max(&self) -> u32 {
+        let of_bridge = || self.outbound.bridge.answer_max.max(Bridge::default().answer_max);
+        self.listeners.iter().map(|listener| listener.message_max).max().unwrap_or_else(of_bridge)
+    }
+}
+
 /// Raises the bounds that would refuse the longest message, unless the file sets them.
 pub(super) fn raise_defaults(config: &mut Config, source: &Source<'_>) {
-    let message_max = config.listeners.iter().map(|listener| listener.message_max).max().unwrap_or_default();
+    let message_max = config.message_max();
     if !source.section(Limits::TABLE).has("retained_event_max") {
         let own = &mut config.limits.retained_event_max;
         *own = message_max.min(RETAINED_EVENT_BYTES_MAX).max(*own);

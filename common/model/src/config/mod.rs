@@ -31,6 +31,7 @@ mod parse;
 mod partitions;
 mod reader;
 mod realm;
+mod roles;
 mod security;
 mod session;
 mod settings;

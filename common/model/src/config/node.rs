@@ -8,6 +8,7 @@ use super::kind::{
     MINUTE, ms,
 };
 use super::listener::ADDRESS;
+use super::roles::{ROLES, TAGS};
 use super::table::table;
 use super::tls::{ClientCertificates, PEM_FILES, TlsFiles, TlsVersion};
 use base::ids::SHARDS_MAX;
@@ -32,13 +33,24 @@ pub(super) const ROOT: &Table = &Table {
         ///
         /// List the CPUs of one NUMA node, or the same number from each. With a CPU quota, `"auto"` runs one
         /// shard for each whole CPU of the quota, because more threads would throttle each other. These
-        /// shards get neighbouring CPUs, chosen from the host name and `data_dir`.
+        /// shards get neighbouring CPUs, chosen from the host name and `data_dir`. On a node without the role
+        /// `"clients"`, `"auto"` is one shard.
         cores = "auto", Text("\"auto\" or CPUs from 0 to 1023, such as \"0-3,6\", at most 128", |text| {
             text.parse().is_ok_and(|cores| !matches!(cores, Cores::List(cpus) if cpus.len() > SHARDS_MAX))
         }), Data;
+        /// What the node does in its cluster: `"clients"` (it opens listeners), `"storage"` (it holds
+        /// replicas of partitions), `"voter"` (it may join the consensus core) and `"bridge"` (it runs
+        /// webhooks, services and upstreams). With `[]` it is only a seed.
+        ///
+        /// A seed, and a node that only votes, run no data plane. See
+        /// [Roles and tags](../operating/roles.md).
+        roles = ["clients", "storage", "voter", "bridge"], ROLES, Both;
+        /// At most 16 labels of this node, such as `["eu", "ssd"]`. A realm can be bound to the nodes that
+        /// have a tag.
+        tags = [], TAGS, Now;
     }],
     is_example: false,
-    text: &["Where the node runs and keeps its data."],
+    text: &["Where the node runs and keeps its data, and what it does."],
 };
 
 const _: () = assert!(SHARDS_MAX == 128, "the text of `cores` says so");

@@ -15,6 +15,7 @@ use super::reader::Source;
 use super::security::SecurityConfig;
 use super::session::{Http, Limits, Logins, Resume, SlowReceiver, Timeouts};
 use super::{check, listener, message_size, realm, unused};
+use crate::roles::Roles;
 use std::path::Path;
 
 impl Config {
@@ -32,12 +33,15 @@ impl Config {
         let mut limits = Limits::default();
         limits.retained_memory_max = limits.retained_memory_max.min(memory.max / RETAINED_SHARE);
         limits.history_memory_max = limits.history_memory_max.min(memory.max / HISTORY_SHARE);
+        let roles: Roles = root.read("roles", ROOT.default("roles"));
         let mut config = Self {
             data_dir: root.read("data_dir", ROOT.default("data_dir")),
             cores: root.read("cores", ROOT.default("cores")),
+            roles,
+            tags: root.read("tags", ROOT.default("tags")),
             control: Control::read(&source.section(Control::TABLE), Control::default()),
             memory,
-            listeners: listener::read(&source),
+            listeners: if roles.serves_clients() { listener::read(&source) } else { Vec::new() },
             admin: Admin::read(&source.section(Admin::TABLE), Admin::default()),
             audit: Audit::read(&source.section(Audit::TABLE), Audit::default()),
             security: SecurityConfig::read(&source.section(SecurityConfig::TABLE), SecurityConfig::default()),

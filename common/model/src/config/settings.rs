@@ -61,6 +61,8 @@ impl Config {
         let mut settings = vec![
             ROOT.setting("data_dir", &self.data_dir),
             ROOT.setting("cores", &self.cores),
+            ROOT.setting("roles", &self.roles),
+            ROOT.setting("tags", &self.tags),
             Setting { key: Listener::TABLE.name().to_owned(), value: count, applies: Applies::Data },
         ];
         settings.extend([self.control.settings(), self.memory.settings()].into_iter().flatten());

@@ -9,6 +9,10 @@ use super::reader::Source;
 /// Remarks in the order of the tables.
 pub(super) fn remarks(config: &Config, source: &Source<'_>) -> Vec<Remark> {
     let mut remarks = Vec::new();
+    if !config.roles.bridges() && config.outbound.needs_bridge() {
+        let text = "without \"bridge\", this node runs none of its webhooks, services and upstreams";
+        remarks.push(source.root().remark("roles", text));
+    }
     if config.mqtt.session_copies > 1 && config.cluster.discovery == Discovery::None {
         let text = "not used while cluster.discovery is \"none\"; sessions are on this node's disk only";
         remarks.push(source.section(Mqtt::TABLE).remark("session_copies", text));

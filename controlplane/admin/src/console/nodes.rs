@@ -47,9 +47,10 @@ impl Nodes {
         let cluster = cluster::show(this).await.ok()?;
         let own = this.handle.view(|view| {
             let epoch = view.node.data_plane().map(|data| hex(data.epoch.0));
-            (epoch, view.control_plane.ready().err().map(|reason| reason.to_string()))
+            let not_ready = view.control_plane.ready().err().map(|reason| reason.to_string());
+            (epoch, not_ready, view.profiles.own().tags.clone())
         });
-        let (epoch, not_ready) = own.await?;
+        let (epoch, not_ready, tags) = own.await?;
         let mut nodes = json!(cluster.nodes);
         if !cluster.configured {
             nodes = json!([{
@@ -57,6 +58,8 @@ impl Nodes {
                 "address": this.facts.address.to_string(),
                 "state": "alive",
                 "version": env!("CARGO_PKG_VERSION"),
+                "roles": this.facts.roles.names().collect::<Vec<_>>(),
+                "tags": tags,
                 "data_epoch": epoch,
                 "consensus_role": cluster.consensus.role,
             }]);

@@ -25,6 +25,8 @@ labels! {
         Partitions = "partitions" as 8,
         /// Frames of two other nodes that have no working link.
         Detour = "detour" as 9,
+        /// The roles and tags of the sender.
+        Profile = "profile" as 10,
     }
 }
 

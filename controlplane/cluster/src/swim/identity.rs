@@ -4,6 +4,7 @@
 //! brief   node [16] │ epoch u64 │ generation u32 │ address
 //! full    bytes u16 │ brief │ flags u8 │ store epoch u64 │ pid u32 │ protocol u16 u16 │ version │ domain
 //!         │ (fields of later versions)
+//! flags   bit 0: leaving │ bits 1 to 4: the roles that the node lacks
 //! member  full │ incarnation u16 │ state u8
 //! head    full (source) │ incarnation u16 │ brief (destination)
 //!         │ message u8, with brief and probe number where it has them
@@ -16,6 +17,7 @@
 use base::ids::NodeId;
 use bytes::{Buf, BufMut, TryGetError};
 use foca::{Codec, Header, Member, Message, State};
+use model::roles::Roles;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use uuid::Uuid;
@@ -47,6 +49,8 @@ pub struct About {
     /// Nodes that are likely to fail together share it; empty when not configured. At most [`TEXT_BYTES_MAX`]
     /// bytes.
     pub domain: String,
+    /// All roles if the node, or one that passed its identity on, is of release 0.1.0.
+    pub roles: Roles,
 }
 
 /// Why bytes are no identity, member or head.
@@ -213,7 +217,8 @@ fn put_full(identity: &Identity, out: &mut Vec<u8>) {
     out.put_u16(0);
     put_brief(identity, out);
     let about = &identity.about;
-    out.put_u8(if identity.leaving { FLAG_LEAVING } else { 0 });
+    let lacking = about.roles.bits() ^ Roles::ALL.bits();
+    out.put_u8((lacking << ROLES_SHIFT) | if identity.leaving { FLAG_LEAVING } else { 0 });
     out.put_u64(about.store_epoch);
     out.put_u32(about.pid);
     out.put_u16(about.protocol.0);
@@ -235,8 +240,10 @@ fn get_full(from: &mut impl Buf) -> Result<Identity, CodecError> {
     if identity.is_unknown() {
         return Err(CodecError::Value("a member without a name"));
     }
-    identity.leaving = body.try_get_u8()? & FLAG_LEAVING != 0;
+    let flags = body.try_get_u8()?;
+    identity.leaving = flags & FLAG_LEAVING != 0;
     let about = About {
+        roles: Roles::from_bits(!flags >> ROLES_SHIFT),
         store_epoch: body.try_get_u64()?,
         pid: body.try_get_u32()?,
         protocol: (body.try_get_u16()?, body.try_get_u16()?),
@@ -357,12 +364,15 @@ const IDENTITY_BYTES_MAX: usize = 512;
 /// The maximum size of the heads and members that this version writes.
 const HEAD_BYTES_MAX: usize = 384;
 const FLAG_LEAVING: u8 = 1;
+const ROLES_SHIFT: u8 = 1;
 /// The lowest and highest protocol version that this build speaks. 0.1.0 speaks 1 to 4.
 pub const PROTOCOL: (u16, u16) = (4, 5);
 /// The first version with partitions and detours.
 pub const PARTITIONS_PROTOCOL: u16 = 5;
 /// The first version in which a full cluster tells a node that it is refused.
 pub const REFUSALS_PROTOCOL: u16 = 5;
+/// The first version in which nodes send each other their roles and tags.
+pub const PROFILES_PROTOCOL: u16 = 5;
 
 #[cfg(test)]
 pub mod tests {
@@ -378,7 +388,8 @@ pub mod tests {
         (life, address, about).prop_map(|((node, epoch, generation, leaving), address, about)| {
             let (store_epoch, pid, a, b, version, domain) = about;
             let protocol = (a.min(b), a.max(b));
-            let about = Arc::new(About { store_epoch, pid, protocol, version, domain });
+            let roles = Roles::from_bits(pid as u8);
+            let about = Arc::new(About { store_epoch, pid, protocol, version, domain, roles });
             Identity { node: Uuid::from_u128(node), epoch, generation, address, leaving, about }
         })
     }

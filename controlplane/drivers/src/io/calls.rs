@@ -105,7 +105,14 @@ impl Handle {
     /// has the keys `value`, `more` and `partial`.
     pub async fn call_router(&self, order: Order) -> Reply {
         let (caller, answer) = oneshot::channel();
-        if let Some(Some((uplink, id))) = self.run(|driver| driver.calls.open(Instant::now(), caller)).await {
+        let opened = self.run(|driver| {
+            if driver.control_plane.node().roles().has_data_plane() {
+                return driver.calls.open(Instant::now(), caller);
+            }
+            let _ = caller.send(unavailable("this node's roles need no data plane; ask a node with one"));
+            None
+        });
+        if let Some(Some((uplink, id))) = opened.await {
             self.send(uplink, vec![ToData::Order { id, order: Box::new(order) }]).await;
         }
         answer.await.unwrap_or_else(|_| unavailable("the control plane is stopping"))

@@ -65,7 +65,7 @@ fn settings(config: &Config) -> consensus::Settings {
     let (keys, is_alone) = (&config.consensus, config.cluster.discovery == Discovery::None);
     consensus::Settings {
         bootstrap_expect: keys.bootstrap_expect.into(),
-        eligible: keys.eligible,
+        eligible: keys.eligible && config.roles.votes(),
         priority: keys.priority,
         failure_domain: config.cluster.failure_domain.clone(),
         voters_max: keys.voters_max.into(),

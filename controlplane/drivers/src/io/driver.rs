@@ -8,6 +8,7 @@ use crate::io::front::CallIntake;
 use crate::io::inbox::InboxFeed;
 use crate::io::links::LinkEvent;
 use crate::io::packet::Packets;
+use crate::io::profiles::Profiles;
 use crate::io::store_tasks::{self, Work};
 pub(super) use crate::io::timer::sleep_until;
 use crate::io::uplink::{Connection, Packet};
@@ -61,6 +62,7 @@ pub struct View<'a> {
     pub control_plane: &'a ControlPlane,
     pub node: &'a LocalNode,
     pub store: &'a Store,
+    pub profiles: &'a Profiles,
     pub builds: Builds,
     pub now: Instant,
 }
@@ -97,6 +99,8 @@ pub enum ChangeError {
 pub struct Change {
     /// Resolves when all shards use it; none: no data plane is linked.
     pub taken: Option<oneshot::Receiver<()>>,
+    /// The node has a role that needs a data plane.
+    pub needs_data_plane: bool,
 }
 
 /// The state of the uplink.
@@ -121,6 +125,7 @@ pub struct Driver {
     handle: Handle,
     /// None: the node is in no cluster.
     cluster: Option<ClusterEvents>,
+    profiles: Profiles,
     store: Store,
     work: mpsc::Sender<Work>,
     connections: HashMap<UplinkId, Connection>,
@@ -154,7 +159,7 @@ impl Handle {
         self.run(|driver| {
             let (control_plane, store) = (&driver.control_plane, &driver.store);
             let (node, builds, now) = (control_plane.node(), driver.builds, Instant::now());
-            look(&View { control_plane, node, store, builds, now })
+            look(&View { control_plane, node, store, profiles: &driver.profiles, builds, now })
         })
         .await
     }
@@ -214,6 +219,7 @@ impl Handle {
     pub async fn configure(&self, config: Config, stored: Vec<Object>) -> Option<Result<(), RealmError>> {
         self.run(move |driver| {
             driver.control_plane.node_mut().configure(Instant::now(), &config, &stored)?;
+            driver.profiles.set_tags(&config.tags);
             if let Some(feed) = &driver.inbox {
                 feed.configure(&config);
             }
@@ -266,6 +272,7 @@ impl Driver {
         control_plane: ControlPlane,
         store: Store,
         cluster: Option<ClusterEvents>,
+        profiles: Profiles,
     ) -> (Self, Handle, watch::Receiver<UplinkState>) {
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         let (state, uplink) = watch::channel(UplinkState::default());
@@ -277,6 +284,7 @@ impl Driver {
             store,
             handle: handle.clone(),
             cluster,
+            profiles,
             connections: HashMap::new(),
             changes: HashMap::new(),
             waiters: Vec::new(),
@@ -406,6 +414,7 @@ impl Driver {
     }
 
     fn on_cluster_event(&mut self, event: ClusterEvent) {
+        self.cluster.iter().for_each(|cluster| self.profiles.follow(&event, &cluster.links));
         let (now, cluster) = (Instant::now(), self.control_plane.cluster_mut());
         match event {
             // A node that has left the cluster serves by itself.
@@ -413,6 +422,7 @@ impl Driver {
             ClusterEvent::Members(members) => {
                 cluster.set_refused(members.is_refused);
                 cluster.members(now, &members.members);
+                self.control_plane.node_mut().follow_domain(&members.members);
             }
             ClusterEvent::Peer(LinkEvent::Up { node, .. }) => cluster.peer_up(now, node),
             ClusterEvent::Peer(LinkEvent::Down { node, .. }) => cluster.peer_down(now, node),
@@ -456,7 +466,7 @@ impl Driver {
                 self.waiters.push((seq, done));
                 taken
             });
-            Change { taken }
+            Change { taken, needs_data_plane: self.profiles.own().roles.has_data_plane() }
         });
         let _ = reply.send(change.map_err(ChangeError::from));
     }
@@ -491,7 +501,7 @@ impl Driver {
                         let _ = caller.send(reply);
                     }
                 }
-                Output::Notice(notice) => log::cluster(&notice),
+                Output::Notice(notice) => log::cluster(&notice, self.profiles.own().roles),
             }
         }
     }

@@ -1,9 +1,10 @@
 //! Log lines for notices of the cluster.
 
 use cluster::Notice;
+use model::roles::Roles;
 use tracing::{info, warn};
 
-pub fn cluster(notice: &Notice) {
+pub fn cluster(notice: &Notice, roles: Roles) {
     match notice {
         Notice::Joined { after, members: 0, .. } => {
             warn!(
@@ -18,6 +19,7 @@ pub fn cluster(notice: &Notice) {
             let without: Vec<_> = without.iter().map(ToString::to_string).collect();
             warn!(?after, members, without = without.join(" "), "joined, without the state of some nodes");
         }
+        Notice::ClaimsEnded if !roles.has_data_plane() => {}
         Notice::ClaimsEnded => warn!("the data plane did not come back; its routes are withdrawn"),
         Notice::Refused { reason } => warn!(reason, "a record of another node is not used"),
     }

@@ -52,7 +52,7 @@ pub async fn start(
     epoch: u64,
 ) -> Result<Option<(MembershipHandle, ClusterEvents)>, MembershipError> {
     let serves_both = config.serves_both(config.cluster.address);
-    let config = &config.cluster;
+    let (roles, config) = (config.roles, &config.cluster);
     if config.discovery == Discovery::None {
         return Ok(None);
     }
@@ -80,6 +80,7 @@ pub async fn start(
         protocol: PROTOCOL,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         domain: config.failure_domain.clone(),
+        roles,
     };
     let advertised = config.advertised();
     let identity = Identity {

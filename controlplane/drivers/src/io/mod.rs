@@ -22,6 +22,7 @@ pub mod packet;
 pub mod placement;
 pub mod ports;
 pub mod proc;
+pub mod profiles;
 mod store_tasks;
 pub mod swim;
 mod timer;

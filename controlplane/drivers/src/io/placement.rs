@@ -1,6 +1,7 @@
 //! CPU placement of the control plane.
 
 use model::config::Cores;
+use model::roles::Roles;
 use rustix::io::Errno;
 use rustix::thread::{CpuSet, Pid, sched_getaffinity, sched_setaffinity};
 use std::io;
@@ -23,6 +24,11 @@ pub fn control_cpus(control: &Cores, shards: &[u32], allowed: &[u32]) -> Vec<u32
             if free.is_empty() { allowed.to_vec() } else { free }
         }
     }
+}
+
+/// Those of `shards` that the control plane leaves alone. Shards that serve no clients are nearly idle.
+pub fn reserved(roles: Roles, shards: &[u32]) -> &[u32] {
+    if roles.serves_clients() { shards } else { &[] }
 }
 
 /// The CPUs this thread may run on.

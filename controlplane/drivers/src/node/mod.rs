@@ -20,6 +20,7 @@ use cluster::routes::registry::{LocalChange, Registry};
 use cluster::routes::remote::Remote;
 use cluster::routes::snapshot::SnapshotInput;
 use model::config::{Config, RealmConfig};
+use model::roles::Roles;
 use model::snapshot::Source;
 pub use model::uplink::UplinkId;
 use model::uplink::{
@@ -35,11 +36,14 @@ use tracing::{debug, error, info, warn};
 #[derive(Debug)]
 pub struct LocalNode {
     pid: u32,
+    roles: Roles,
     catalog: Catalog,
     registry: Registry,
     remote: Remote,
     publisher: Publisher,
     updates: RemoteUpdates,
+    /// `cluster.failure_domain`.
+    domain: String,
     data_plane: Option<DataPlane>,
     draining: bool,
     /// The data planes that this node's data plane is connected to, if they changed. To be taken after each
@@ -129,11 +133,13 @@ impl LocalNode {
     pub fn new(pid: u32, catalog: Catalog, policy: Policy, version_last: SnapshotVersion) -> Self {
         Self {
             pid,
+            roles: Roles::ALL,
             catalog,
             registry: Registry::default(),
             remote: Remote::default(),
             publisher: Publisher::new(policy, version_last),
             updates: RemoteUpdates::new(),
+            domain: String::new(),
             data_plane: None,
             draining: false,
             reached: None,
@@ -141,6 +147,28 @@ impl LocalNode {
             counts: Counts::default(),
             outputs: VecDeque::new(),
         }
+    }
+
+    #[must_use]
+    pub fn in_domain(self, domain: &str) -> Self {
+        Self { domain: domain.to_owned(), ..self }
+    }
+
+    /// Tells the data plane which members share this node's failure domain. An empty one is shared with none.
+    pub fn follow_domain(&mut self, members: &[cluster::swim::Member]) {
+        let identities = members.iter().map(|member| &member.identity);
+        let near = identities.filter(|it| !self.domain.is_empty() && it.about.domain == self.domain);
+        self.updates.set_domain(near.map(|it| it.id()).take(base::ids::NODES_MAX).collect());
+    }
+
+    /// If the roles need no data plane, the node is ready without one, and drains any that links.
+    #[must_use]
+    pub fn with_roles(self, roles: Roles) -> Self {
+        Self { roles, ..self }
+    }
+
+    pub fn roles(&self) -> Roles {
+        self.roles
     }
 
     /// Handles a frame.
@@ -342,7 +370,9 @@ impl LocalNode {
     }
 
     pub fn ready(&self) -> Result<(), Unready> {
-        let data = self.data_plane.as_ref().ok_or(Unready::NoDataPlane)?;
+        let Some(data) = &self.data_plane else {
+            return if self.roles.has_data_plane() { Err(Unready::NoDataPlane) } else { Ok(()) };
+        };
         if self.draining || data.draining {
             return Err(Unready::Draining);
         }
@@ -397,13 +427,17 @@ impl LocalNode {
         self.outputs.push_back(Output::Send { uplink, frame });
         let epoch = format!("{:016x}", data.epoch.0);
         info!(pid = data.pid, epoch, claims_known = known, "data plane linked");
+        if !self.roles.has_data_plane() {
+            warn!(pid = data.pid, roles = %self.roles, "these roles need no data plane, so it is drained");
+            self.draining = true;
+        }
         if self.draining {
             self.outputs.push_back(Output::Send { uplink, frame: Down::Drain });
         }
         self.registry.note_local(LocalChange::Linked { epoch: data.epoch, known });
+        self.updates.restart(data.protocol);
         self.data_plane = Some(data);
         self.remote.stop();
-        self.updates.restart();
         self.publisher.receiver_new(now);
         self.publisher.routes_changed(now, 0, self.registry.is_settled());
     }

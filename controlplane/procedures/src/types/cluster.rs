@@ -1,6 +1,12 @@
 //! The cluster and its consensus core, as one node sees them.
 
+use model::roles::Roles;
 use serde::{Deserialize, Serialize};
+
+/// The roles of a node of release 0.1.0, which names none.
+pub(super) fn all_roles() -> Vec<String> {
+    Roles::NAMES.map(str::to_owned).into()
+}
 
 json_types! {
     [derive(Default, Serialize, Deserialize), serde(default), schemars(!default)]
@@ -82,6 +88,9 @@ json_types! {
         protocol: Vec<u16>,
         version: String,
         failure_domain: String,
+        /// Empty for a seed.
+        #[serde(default = "all_roles")] roles: Vec<String>,
+        tags: Vec<String>,
         boot_epoch: String,
         store_epoch: String,
         generation: u32,

@@ -1,5 +1,6 @@
 //! The state of one node. Commands read these types, also from nodes of other releases, which may lack keys.
 
+use crate::types::cluster::all_roles;
 use crate::types::realms::Realm;
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +13,9 @@ json_types! {
         not_ready_because: Option<String>,
         uptime_seconds: u64,
         data_dir: String,
+        /// Empty for a seed.
+        #[serde(default = "all_roles")] roles: Vec<String>,
+        tags: Vec<String>,
         control_plane: ControlPlane,
         data_plane: Option<DataPlane>,
         #[serde(skip_deserializing)] #[schemars(!skip_deserializing)]

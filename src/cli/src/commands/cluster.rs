@@ -1,8 +1,9 @@
 //! `signalbox cluster ...`
 
-use crate::commands::{OperatorError, Output, call, lines, partitions, show_bytes, show_seconds};
+use crate::commands::{OperatorError, Output, call, lines, partitions, show_bytes, show_roles, show_seconds};
 use local::clock::wall_us;
 use model::config::Config;
+use model::roles::Roles;
 use procedures::table::{ForgetNode, JoinCluster, LeaveCluster, ListConflicts, ShowCluster};
 use procedures::types::{
     Cluster, Conflicts, JoinTarget, Left, Membership, Node, NodeState, Peer, Relays, Sibling,
@@ -81,7 +82,7 @@ fn show(cluster: Cluster, show: fn(Membership, Vec<Node>) -> String) -> String {
 
 fn show_members(cluster: Membership, nodes: Vec<Node>) -> String {
     let head = ["NODE", "ADDRESS", "RELAY", "STATE", "FOR", "VERSION", "RTT", "SYNCED", "ROUTES", "DOMAIN"];
-    let mut table = vec![head.map(str::to_owned).into()];
+    let mut table = vec![head.into_iter().chain(["ROLES", "TAGS"]).map(str::to_owned).collect()];
     for node in nodes {
         let (own, peer) = (node.id == cluster.local, node.peer.unwrap_or_default());
         let serves =
@@ -97,6 +98,8 @@ fn show_members(cluster: Membership, nodes: Vec<Node>) -> String {
             peer.synced_seconds.map(show_seconds).unwrap_or_default(),
             node.routes.to_string(),
             node.failure_domain,
+            show_roles(&node.roles),
+            node.tags.join(","),
         ]);
     }
     format!("{}env {}\n", lines(&table), cluster.env)
@@ -113,6 +116,11 @@ fn show_status(cluster: Membership, nodes: Vec<Node>) -> String {
         None => format!("yes, without the state of {}", cluster.without.join(", ")),
     };
     let links = broken_links(nodes.iter().filter(|node| node.id != cluster.local));
+    let has_role = |name: &str| {
+        let alive = nodes.iter().filter(|node| matches!(node.state, NodeState::Alive | NodeState::Suspect));
+        format!("{name} {}", alive.filter(|node| node.roles.iter().any(|role| role == name)).count())
+    };
+    let roles = Roles::NAMES.map(has_role).join(", ");
     let mut states: Vec<(NodeState, usize)> = vec![];
     for node in nodes {
         match states.iter_mut().find(|(state, _)| *state == node.state) {
@@ -145,6 +153,7 @@ fn show_status(cluster: Membership, nodes: Vec<Node>) -> String {
     line("node", cluster.local);
     line("joined", joined);
     line("nodes", states.join(", "));
+    line("live by role", roles);
     links.into_iter().for_each(|text| line("broken link", text));
     line("clocks", cluster.clocks);
     line("objects", format!("{}, digest {}", objects.records, objects.digest));
@@ -205,12 +214,15 @@ mod tests {
                 "version": "1", "rtt_ms": rtt, "synced_seconds": since, "routes": 3, "failure_domain": "",
             })
         };
-        let nodes = [node("a", None, None), node("b", Some(61), Some(0.25))];
+        let mut nodes = [node("a", None, None), node("b", Some(61), Some(0.25))];
+        (nodes[1]["roles"], nodes[1]["tags"]) = (json!([]), json!(["eu"]));
         let cluster = json!({ "configured": true, "env": "e", "local": "a", "nodes": nodes });
         let expected = "\
-            NODE  ADDRESS     RELAY       STATE         FOR    VERSION  RTT     SYNCED  ROUTES  DOMAIN\n\
-            a     10.0.0.1:1  10.0.0.1:2  alive (this)         1                        3\n\
-            b     10.0.0.1:1  10.0.0.1:2  alive         1m 1s  1        0.2 ms  1m 1s   3\n\
+            NODE  ADDRESS     RELAY       STATE         FOR    VERSION  RTT     SYNCED  ROUTES  DOMAIN  \
+            ROLES  TAGS\n\
+            a     10.0.0.1:1  10.0.0.1:2  alive (this)         1                        3               all\n\
+            b     10.0.0.1:1  10.0.0.1:2  alive         1m 1s  1        0.2 ms  1m 1s   3               \
+            seed   eu\n\
             env e\n";
         assert_eq!(show(read(&cluster), show_members), expected);
     }
@@ -232,6 +244,7 @@ mod tests {
         for part in [
             "joined         no: no link to b, for 3s\n",
             "nodes          2 alive, 1 down\n",
+            "live by role   clients 2, storage 2, voter 2, bridge 2\n",
             "cuts           2 healed since the start, 1m 10s apart in all\n",
             "differ by 60 s\n",
             "2.0 KiB moved",

@@ -4,10 +4,14 @@ import { busy } from "./cores.js";
 import { Table, badge, card, element, fill, note } from "./dom.js";
 import { DASH, count, duration, micros } from "./format.js";
 
+const ROLE_COUNT = 4;
+
 /** This node comes first. */
 let nodes = [];
 let consensus = {};
 
+/** Seeds, and nodes that only vote, run no data plane. */
+const needsDataPlane = (node) => node.roles.some((name) => name !== "voter");
 const members = () => nodes.filter((node) => node.state !== "left");
 
 /** Sends `change` when nodes come, go or stop answering, and `state` with each event of the server. */
@@ -15,15 +19,18 @@ export const membership = new EventTarget();
 
 /** The address of a node, by its id or the epoch of its data plane. */
 export const nodeName = (key) => nodes.find((node) => node.data_epoch === key || node.id === key)?.address;
-export const missingNodes = () => members().filter((node) => !node.load).map((node) => node.address);
+export const missingNodes = () =>
+  members().filter((node) => needsDataPlane(node) && !node.load).map((node) => node.address);
 
 function activity(node) {
   if (node.state === "left") return ["muted", "left"];
   if (node.state === "down" && node.relay_connected) return ["warn", "serving without control plane"];
   if (node.state === "down") return ["bad", `down for ${duration(node.state_seconds)}`];
   if (node.state === "suspect") return ["warn", "suspect"];
-  if (!node.data_epoch) return ["warn", "no data plane"];
+  if (!node.data_epoch && needsDataPlane(node)) return ["warn", "no data plane"];
   if (node.not_ready) return ["warn", "not ready"];
+  // Figures come through the data planes, this node's included.
+  if (!needsDataPlane(node) || !needsDataPlane(nodes[0])) return ["good", "running"];
   if (!node.load) return ["warn", "no figures"];
   return node.load.draining ? ["warn", "draining"] : ["good", "serving"];
 }
@@ -42,6 +49,11 @@ function role(node) {
   return node.consensus_lag ? `${node.consensus_role}, ${count(node.consensus_lag)} behind` : node.consensus_role;
 }
 
+function rolesAndTags({ roles, tags }) {
+  const names = roles.length === ROLE_COUNT ? "all" : roles.join(", ") || "seed";
+  return tags.length > 0 ? `${names}; tags: ${tags.join(", ")}` : names;
+}
+
 function verdict() {
   const all = members();
   const unwell = all.filter((node) => activity(node)[0] !== "good").length;
@@ -54,6 +66,7 @@ function verdict() {
 const table = new Table([
   ["Node", (node) => element("span", { title: node.id }, node.address), "short"],
   ["State", (node) => badge(...activity(node)), "short"],
+  ["Roles", rolesAndTags],
   ["Agreement", (node) => badge(...agreement(node)), "short"],
   ["Consensus", role, "short"],
   ["Compared", (node) => (node.synced_seconds == null ? DASH : `${duration(node.synced_seconds)} ago`), "number"],
