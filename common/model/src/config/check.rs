@@ -337,8 +337,8 @@ mod tests {
         }
         let all = refused(&group("address = \"0.0.0.0:18083\"\nadvertise = \"10.0.0.1:18083\""));
         assert!(all.contains("another port than its port"), "{all}");
-        let idle = refused("[relay]\nidle_timeout = \"5s\"");
-        assert!(idle.ends_with("relay.idle_timeout: found 5s, allowed: 0s, or at least 30s"), "{idle}");
+        let idle = refused(&format!("{keys}[relay]\nidle_timeout = \"5s\""));
+        assert!(idle.contains("relay.idle_timeout: found 5s, allowed: 0s, or at least 30s"), "{idle}");
         let tls = refused(&format!("{keys}[relay]\ntls = true\ntls_key = \"k\""));
         assert!(tls.starts_with("test.toml:5: relay.tls_certificate: found nothing, "), "{tls}");
         assert_eq!(
