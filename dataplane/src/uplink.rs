@@ -252,6 +252,7 @@ impl Uplink {
         let down = match down {
             Down::Peers { peers } => FeedDown::Peers(peers.into()),
             Down::Watch { peers } => FeedDown::Watch(peers.into()),
+            Down::Domain { nodes } => FeedDown::Domain(nodes.into()),
             Down::Routes { first_seq, changes } => FeedDown::Routes { first_seq, changes: changes.into() },
             Down::Unroute { seq, node } => FeedDown::Unroute { seq, node },
             Down::Revoke { realm, policy, uri } => FeedDown::Revoke { realm, policy, uri: uri.into() },

@@ -16,7 +16,7 @@ pub struct RealmConfig {
     /// `uri`: the strict URI rule applies instead of the loose one.
     pub uri_strict: bool,
     pub anonymous: Anonymous,
-    /// `features_off`, the bounds, and `[[realm.role]]`.
+    /// `features_off`, the bounds, the MQTT settings, the traffic rules, and `[[realm.role]]`.
     pub rules: Rules,
     /// Topics whose events are kept; [`History::check_all`] has put them in order.
     pub histories: Vec<History>,
@@ -38,6 +38,11 @@ impl RealmConfig {
             rules: Rules::default(),
             histories: Vec::new(),
         }
+    }
+
+    /// The tag of the nodes that serve its clients and store its partitions; empty if all nodes do.
+    pub fn node_tag(&self) -> &str {
+        &self.rules.traffic().node_tag
     }
 
     /// As people write [`strict`](Self::strict).

@@ -4,6 +4,9 @@
 //! the limits of the node.
 
 mod packed;
+mod traffic;
+
+pub use traffic::Traffic;
 
 use crate::features::{Feature, FeatureSet};
 use base::labels;
@@ -114,6 +117,7 @@ pub struct Rules {
     pub bounds: Bounds,
     roles: Vec<RoleRules>,
     mqtt: Space,
+    traffic: Traffic,
 }
 
 /// The effective rules of one session.
@@ -132,7 +136,11 @@ pub enum RulesError {
     Name,
     #[error("the name of a role cannot begin with {MQTT_ROLE:?}")]
     Reserved,
-    #[error("a realm has at most {ROLES_MAX} MQTT settings and roles with rules together")]
+    #[error("the name of role {0:?} is reserved for a traffic rule")]
+    TrafficRole(String),
+    #[error("node_tag {0:?} is not a tag that a node can have")]
+    Tag(String),
+    #[error("a realm has at most {ROLES_MAX} MQTT settings, traffic rules and roles with rules together")]
     Settings,
     #[error("role {0:?} is there twice")]
     Twice(String),
@@ -153,18 +161,39 @@ impl Rules {
         if roles.iter().any(|role| role.name.starts_with(MQTT_ROLE)) {
             return Err(RulesError::Reserved);
         }
+        if let Some(role) = roles.iter().find(|role| Traffic::default().read(&role.name)) {
+            return Err(RulesError::TrafficRole(role.name.clone()));
+        }
         roles.retain(|role| role.off.is_some() || role.bounds != Bounds::NONE);
         if roles.len() > ROLES_MAX {
             return Err(RulesError::Roles);
         }
-        Ok(Self { off, bounds, roles, mqtt: Space::default() })
+        Ok(Self { off, bounds, roles, ..Self::default() })
     }
 
     pub fn with_mqtt(self, mqtt: Space) -> Result<Self, RulesError> {
+        Self { mqtt, ..self }.checked()
+    }
+
+    pub fn with_traffic(self, traffic: Traffic) -> Result<Self, RulesError> {
+        if !Traffic::is_valid_tag(&traffic.node_tag) {
+            return Err(RulesError::Tag(traffic.node_tag));
+        }
+        Self { traffic, ..self }.checked()
+    }
+
+    /// Each setting takes the place of a role in the packed form.
+    fn checked(self) -> Result<Self, RulesError> {
+        let mqtt = &self.mqtt;
         let settings =
             usize::from(mqtt.is_off) + usize::from(!mqtt.prefix().is_empty()) + mqtt.payloads().len();
-        let fits = self.roles.len() + settings <= ROLES_MAX;
-        if fits { Ok(Self { mqtt, ..self }) } else { Err(RulesError::Settings) }
+        let fits = self.roles.len() + settings + self.traffic.role_names().count() <= ROLES_MAX;
+        if fits { Ok(self) } else { Err(RulesError::Settings) }
+    }
+
+    #[inline]
+    pub fn traffic(&self) -> &Traffic {
+        &self.traffic
     }
 
     pub fn mqtt(&self) -> &Space {
@@ -284,6 +313,30 @@ mod tests {
         assert_eq!(new(vec![named("#mqtt off")]), Err(RulesError::Reserved));
         assert!(many(ROLES_MAX - 3).with_mqtt(mqtt.clone()).is_ok());
         assert_eq!(many(ROLES_MAX - 2).with_mqtt(mqtt), Err(RulesError::Settings));
+    }
+
+    #[test]
+    fn traffic_rules_are_packed_as_roles_that_restrict_nothing() {
+        let traffic = Traffic { node_tag: "eu".into(), prefer_local: true };
+        let rules = Rules::default().with_traffic(traffic.clone()).unwrap();
+        let unrestricted = [&[0; 8][..], &[0xff; 24]].concat();
+        let mut packed = [&unrestricted[..], &[2]].concat();
+        for name in ["#traffic local", "#traffic tag:eu"] {
+            packed.extend([&[name.len() as u8], name.as_bytes(), &[1], &unrestricted].concat());
+        }
+        assert_eq!(rules.pack(), packed);
+        assert_eq!(Rules::unpack(&packed), Ok(rules));
+
+        let new = |roles| Rules::new(FeatureSet::EMPTY, Bounds::NONE, roles);
+        let named = |name: &str| role(name, Some(FeatureSet::EMPTY), Bounds::NONE);
+        assert!(matches!(new(vec![named("#traffic local")]), Err(RulesError::TrafficRole(_))));
+        let similar = new(vec![named("#traffic jam"), named("#traffic tag:")]).unwrap();
+        assert_eq!(Rules::unpack(&similar.pack()), Ok(similar));
+        let many = |count: usize| new((0..count).map(|at| named(&at.to_string())).collect()).unwrap();
+        assert!(many(ROLES_MAX - 2).with_traffic(traffic.clone()).is_ok());
+        assert_eq!(many(ROLES_MAX - 1).with_traffic(traffic), Err(RulesError::Settings));
+        let long = Traffic { node_tag: "x".repeat(ROLE_BYTES_MAX), prefer_local: false };
+        assert!(matches!(Rules::default().with_traffic(long), Err(RulesError::Tag(_))));
     }
 
     fn bounds() -> impl Strategy<Value = Bounds> {

@@ -2,7 +2,7 @@
 
 use codec::topics::Space;
 use model::features::{FEATURES, Feature, FeatureSet};
-use model::rules::{BOUNDS, Bounds, RoleRules, Rules};
+use model::rules::{BOUNDS, Bounds, RoleRules, Rules, Traffic};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
@@ -11,10 +11,12 @@ const ROLES: &str = "roles";
 const MQTT: &str = "mqtt";
 const MQTT_PREFIX: &str = "mqtt_prefix";
 const MQTT_PAYLOADS: &str = "mqtt_payloads";
+const NODE_TAG: &str = "node_tag";
+const PREFER_LOCAL: &str = "prefer_local";
 
 /// The keys that [`take_rules`] takes.
 pub fn rule_keys() -> impl Iterator<Item = &'static str> {
-    [FEATURES_OFF, ROLES, MQTT, MQTT_PREFIX, MQTT_PAYLOADS]
+    [FEATURES_OFF, ROLES, MQTT, MQTT_PREFIX, MQTT_PAYLOADS, NODE_TAG, PREFER_LOCAL]
         .into_iter()
         .chain(BOUNDS.into_iter().map(|(_, name)| name))
 }
@@ -29,7 +31,12 @@ pub fn take_rules(realm: &mut Map<String, Value>) -> Result<Rules, String> {
         Some(_) => return Err("roles must be a list".to_owned()),
     };
     let mqtt = mqtt(realm)?;
-    Rules::new(off, bounds, roles).and_then(|rules| rules.with_mqtt(mqtt)).map_err(|error| error.to_string())
+    let traffic = Traffic {
+        node_tag: optional(realm, NODE_TAG)?.unwrap_or_default(),
+        prefer_local: optional(realm, PREFER_LOCAL)?.unwrap_or_default(),
+    };
+    let rules = Rules::new(off, bounds, roles).and_then(|rules| rules.with_mqtt(mqtt)?.with_traffic(traffic));
+    rules.map_err(|error| error.to_string())
 }
 
 fn mqtt(realm: &mut Map<String, Value>) -> Result<Space, String> {
@@ -102,7 +109,8 @@ mod tests {
 
     #[test]
     fn rules_are_shown_as_they_are_put() {
-        let text = r#"{"features_off": ["call_timeout"], "uri_max": 64, "roles":
+        let text = r#"{"features_off": ["call_timeout"], "uri_max": 64,
+            "node_tag": "eu", "prefer_local": true, "roles":
             [{"name": "a", "features_off": []}, {"name": "b", "payload_max": 1024}]}"#;
         let (rules, rest) = taken(text).unwrap();
         assert!(rest.is_empty());
@@ -123,6 +131,8 @@ mod tests {
             ),
             (r#"{"features_off": "all"}"#, "features_off must be a list"),
             (r#"{"uri_max": -1}"#, "uri_max must be a number"),
+            (r#"{"node_tag": "e u"}"#, "is not a tag"),
+            (r#"{"prefer_local": 1}"#, "prefer_local: "),
             (r#"{"roles": {}}"#, "roles must be a list"),
             (r#"{"roles": [1]}"#, "a role must be an object"),
             (r#"{"roles": [{}]}"#, "a role must have a name"),

@@ -14,7 +14,7 @@ use base::uri::is_reserved;
 use codec::topics::Space;
 use codec::wamp::{OwnedValue, Payload};
 use model::features::{Feature, FeatureSet};
-use model::rules::{ANONYMOUS, Bound, Bounds, InForce, Rules};
+use model::rules::{ANONYMOUS, Bound, Bounds, InForce, Rules, Traffic};
 use model::snapshot::Anonymous;
 use std::cell::OnceCell;
 use std::rc::Rc;
@@ -120,6 +120,11 @@ impl RealmRules {
     /// The mapping between topic names and URIs.
     pub fn space(&self) -> &Rc<Space> {
         &self.mqtt
+    }
+
+    #[inline]
+    pub fn traffic(&self) -> &Traffic {
+        self.rules.traffic()
     }
 
     /// Recomputes the rules after the node's limits have changed.

@@ -6,6 +6,7 @@ use base::ids::{BootEpoch, ShardId};
 use model::config::{Config, Gateway, Http, Limits, Listener, Mqtt, Resume, SlowReceiver, Timeouts};
 use model::noise::Entropy;
 use model::resume::ResumeToken;
+use model::roles::Tags;
 use router::env::config::RouterConfig;
 use router::relay::RelayConfig;
 use std::ops::Range;
@@ -36,6 +37,8 @@ pub struct ShardConfig {
     pub http: Option<HttpConfig>,
     pub gateway: Gateway,
     pub mqtt: Mqtt,
+    /// The node's tags.
+    pub tags: Tags,
     /// This shard's share of `gateway.sessions_max`.
     pub hosted_max: u32,
     /// This shard's share of `memory.max`, in bytes.
@@ -72,6 +75,7 @@ impl ShardConfig {
             http: None,
             gateway: config.gateway_in_use(),
             mqtt: config.mqtt_in_use(),
+            tags: config.tags.clone(),
             hosted_max: 0,
             memory_max: config.memory.max / shards as u64,
             seed,
@@ -99,6 +103,7 @@ impl ShardConfig {
     pub fn renew(&mut self, Renewal { config, tls, .. }: &Renewal) {
         self.limits.clone_from(&config.limits);
         self.timeouts.clone_from(&config.timeouts);
+        self.tags.clone_from(&config.tags);
         self.memory_max = config.memory.max / self.shards as u64;
         self.resume.renew(&config.resume, self.shards);
         self.gateway = config.gateway_in_use();

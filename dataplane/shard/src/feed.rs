@@ -24,6 +24,8 @@ pub enum FeedDown {
     Peers(Arc<[Peer]>),
     /// All nodes that are down. Shards connect to them because their data planes may still run.
     Watch(Arc<[Peer]>),
+    /// All other nodes in this node's failure domain.
+    Domain(Arc<[NodeId]>),
     /// Numbered changes to the routes of other nodes.
     Routes { first_seq: u64, changes: Arc<[RouteChange]> },
     /// Removes all routes of `node`; this is change `seq`.

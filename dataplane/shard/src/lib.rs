@@ -385,6 +385,7 @@ impl Machine for Shard {
             FeedDown::Delta(delta) => self.upkeep.take_delta(&mut self.sessions, &delta),
             FeedDown::Peers(peers) => router.take_peers(&peers),
             FeedDown::Watch(peers) => router.take_watched(&peers),
+            FeedDown::Domain(nodes) => router.cx.env.nodes.set_domain(&nodes),
             FeedDown::Routes { first_seq, changes } => router.take_routes(first_seq, &changes),
             FeedDown::Revoke { realm, policy, uri } => router.revoke(realm, policy, &uri),
             FeedDown::Unroute { seq, node } => {
@@ -428,6 +429,7 @@ impl Machine for Shard {
                 self.continue_drain();
             }
         }
+        self.resumption().follow_binding();
         self.end_input();
     }
 
@@ -535,7 +537,13 @@ const JOBS: [Job<Shard>; 27] = [
         waits: |it| it.sessions.router.has_late_calls(),
         go_on: |it| it.sessions.router.dealer.end_late_calls(&mut it.sessions.router.cx),
     },
-    Job { waits: |it| it.upkeep.taking.is_some(), go_on: |it| it.upkeep.take_realms(&mut it.sessions) },
+    Job {
+        waits: |it| it.upkeep.taking.is_some(),
+        go_on: |it| {
+            it.upkeep.take_realms(&mut it.sessions);
+            it.resumption().follow_binding();
+        },
+    },
     Job { waits: |it| it.upkeep.sweep.is_some(), go_on: |it| it.upkeep.sweep_overlays(&mut it.sessions) },
     Job {
         waits: |it| it.sessions.router.broker.retained.has_arrivals(),

@@ -189,11 +189,16 @@ impl Upkeep {
         }
         let realm = &mut cx.routes.realms[index];
         let before = realm.rules.space().clone();
+        let tag_before = realm.rules.traffic().node_tag.clone();
         realm.rules.set(rules, anonymous);
+        let has_new_tag = realm.rules.traffic().node_tag != tag_before;
         let now = realm.rules.space();
         if (now.is_off, now.prefix()) != (before.is_off, before.prefix()) {
             let reason = (wamp::KILLED, "the MQTT settings of the realm have changed");
             endings::end_in_realm(sessions, index, SessionFilter::Mqtt, reason);
+        }
+        if has_new_tag {
+            sessions.follow_binding(index);
         }
         if recheck {
             revoking::recheck_logins(sessions, index);

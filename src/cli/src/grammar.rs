@@ -20,7 +20,7 @@ use base::text;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use model::config::{Config, ConfigErrors, Cores, RealmConfig, Remark};
 use model::history::History;
-use model::rules::Rules;
+use model::rules::{Rules, RulesError, Traffic};
 use model::snapshot::Anonymous;
 use std::borrow::Cow;
 use std::ffi::OsString;
@@ -293,6 +293,12 @@ pub struct RealmArgs {
     /// TOML file with features_off, bounds, mqtt keys and [[role]], as in a [[realm]] of the configuration
     #[arg(long, value_name = "FILE", value_parser = rules)]
     rules: Option<Rules>,
+    /// Only nodes with this tag serve the realm's clients and store its partitions
+    #[arg(long, value_name = "TAG", value_parser = node_tag)]
+    node_tag: Option<String>,
+    /// Shared registrations and subscriptions prefer the sender's node, then its failure domain
+    #[arg(long)]
+    prefer_local: bool,
     /// Keep the events of a topic for wamp.subscription.get_events; "prefix:" or "wildcard:" before it makes
     /// it a pattern. May be given more than once
     #[arg(long, value_name = "TOPIC", value_parser = history)]
@@ -311,16 +317,23 @@ fn node_id(text: &str) -> Result<uuid::Uuid, &'static str> {
     text.parse().map_err(|_| "not a whole id, as `signalbox cluster members` shows it")
 }
 
-impl From<RealmArgs> for RealmConfig {
-    fn from(args: RealmArgs) -> Self {
+impl TryFrom<RealmArgs> for RealmConfig {
+    type Error = RulesError;
+
+    fn try_from(args: RealmArgs) -> Result<Self, RulesError> {
         let anonymous = match args.anonymous {
             Who::Nobody => Anonymous::Nobody,
             Who::Loopback => Anonymous::Loopback,
             Who::Anybody => Anonymous::Anybody,
         };
         let rules = args.rules.unwrap_or_default();
+        let Traffic { node_tag, prefer_local } = rules.traffic().clone();
+        let rules = rules.with_traffic(Traffic {
+            node_tag: args.node_tag.unwrap_or(node_tag),
+            prefer_local: args.prefer_local || prefer_local,
+        })?;
         let (name, strict, uri_strict) = (args.name, args.strict, args.uri_strict);
-        Self { name, strict, uri_strict, anonymous, rules, histories: args.history }
+        Ok(Self { name, strict, uri_strict, anonymous, rules, histories: args.history })
     }
 }
 
@@ -419,6 +432,13 @@ fn rules(file: &str) -> Result<Rules, String> {
     Rules::parse(&text, file).map_err(|error| error.to_string())
 }
 
+fn node_tag(text: &str) -> Result<String, String> {
+    if !text.is_empty() {
+        model::roles::check_tag(text).map_err(|error| error.to_string())?;
+    }
+    Ok(text.to_owned())
+}
+
 fn realm_name(text: &str) -> Result<String, String> {
     if RealmConfig::is_valid_name(text) {
         return Ok(text.to_owned());
@@ -508,7 +528,7 @@ mod tests {
         let path = file.path().to_str().unwrap();
         let cli = Cli::try_parse_from(["signalbox", "realm", "add", "a", "--rules", path]).unwrap();
         let Some(Command::Realm(RealmCommand::Add(args))) = cli.command else { panic!("another") };
-        let rules = RealmConfig::from(args).rules;
+        let rules = RealmConfig::try_from(args).unwrap().rules;
         assert_eq!((rules.bounds.get(Bound::Uri), rules.roles()[0].name.as_str()), (64, "a"));
     }
 

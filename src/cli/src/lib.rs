@@ -122,7 +122,7 @@ impl Cli {
 
 fn realm(config: &Config, command: RealmCommand) -> Output {
     let wanted = match command {
-        RealmCommand::Add(realm) => return commands::realm_add(config, realm.into()),
+        RealmCommand::Add(realm) => return commands::realm_add(config, realm),
         RealmCommand::List { json } => return commands::realm_list(config, json),
         RealmCommand::Load { files } => return commands::realm_load(config, &files),
         RealmCommand::Remove { name } => return commands::realm_remove(config, name),

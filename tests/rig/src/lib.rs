@@ -250,6 +250,13 @@ impl Rig {
         self.run();
     }
 
+    /// One control plane says something to its shards.
+    pub fn feed_node(&mut self, node: usize, down: &FeedDown) {
+        self.nodes[node].tell(down);
+        (0..self.places.len()).for_each(|shard| self.fed(shard));
+        self.run();
+    }
+
     pub fn drain_node(&mut self, node: usize) {
         self.nodes[node].tell(&FeedDown::Drain);
         (0..self.places.len()).for_each(|shard| self.fed(shard));

@@ -11,7 +11,7 @@ use super::session::Limits;
 use crate::features::{FEATURES, Feature, FeatureSet};
 use crate::history::{HISTORY_BYTES, HISTORY_EVENTS_MAX, History};
 use crate::realm::RealmConfig;
-use crate::rules::{Anonymous, BOUNDS, Bounds, ROLE_BYTES_MAX, ROLES_MAX, RoleRules, Rules};
+use crate::rules::{Anonymous, BOUNDS, Bounds, ROLE_BYTES_MAX, ROLES_MAX, RoleRules, Rules, Traffic};
 use base::ids::Match;
 use codec::topics::{PayloadRule, Space};
 use std::collections::HashMap;
@@ -73,6 +73,16 @@ pub(super) const REALM: &Table = &Table {
                 allowed: "formats with URI prefixes, such as [\"json:sensors.\"]",
                 is_valid: |rule| rule.parse::<PayloadRule>().is_ok(),
             }, Now;
+            /// Only nodes with this tag in their `tags` serve the realm's clients and store its partitions;
+            /// `""`: all nodes do.
+            ///
+            /// Other nodes disconnect its clients. See [traffic rules](../guides/traffic-rules.md).
+            node_tag = "", Text("a tag as in tags, or \"\"", Traffic::is_valid_tag), Now;
+            /// Whether shared registrations and shared subscriptions prefer receivers on the sender's node,
+            /// then those in its `cluster.failure_domain`.
+            ///
+            /// It saves traffic between nodes, but spreads the load only as evenly as the senders are spread.
+            prefer_local = false, Kind::Boolean, Now;
         },
         &Limits::OF_SESSIONS,
     ],
@@ -216,9 +226,16 @@ fn rules(section: &Section<'_>) -> Rules {
         }
         Rules::default()
     });
-    with_mqtt(section, rules).unwrap_or_else(|error| {
+    let rules = with_mqtt(section, rules).unwrap_or_else(|error| {
         let allowed = format!("each prefix once, and at most {ROLES_MAX} settings and roles");
         section.refuse("mqtt_payloads", error.to_string(), allowed);
+        Rules::default()
+    });
+    let node_tag = section.read("node_tag", String::new());
+    let key = if node_tag.is_empty() { "prefer_local" } else { "node_tag" };
+    let traffic = Traffic { node_tag, prefer_local: section.read("prefer_local", false) };
+    rules.with_traffic(traffic).unwrap_or_else(|error| {
+        section.refuse(key, error.to_string(), format!("at most {ROLES_MAX} settings and roles"));
         Rules::default()
     })
 }
@@ -311,6 +328,14 @@ mod tests {
         assert_eq!(realms(&text), Ok(expected.to_vec()));
         let file = format!("{RULES}[[role]]\n{ROLE}");
         assert_eq!(Rules::parse(&file, Path::new("rules.toml")), Ok(rules_read()));
+    }
+
+    #[test]
+    fn traffic_rules_are_read() {
+        let read = realms("[[realm]]\nname = \"a\"\nnode_tag = \"eu\"\nprefer_local = true").unwrap();
+        assert_eq!(*read[0].rules.traffic(), Traffic { node_tag: "eu".into(), prefer_local: true });
+        let error = realms("[[realm]]\nname = \"a\"\nnode_tag = \"e u\"").unwrap_err();
+        assert!(error.starts_with("test.toml:3: realm.node_tag: found "), "{error}");
     }
 
     #[test]

@@ -6,8 +6,11 @@
 //! ```
 //! Empty input means the default rules. Each MQTT setting is packed as a role `#mqtt SETTING` that restricts
 //! nothing, so releases without MQTT can use the realm. `SETTING` is `off`, `prefix:URI` or a payload rule.
+//! Likewise the traffic rules are the roles `#traffic local` and `#traffic tag:TAG`, which 0.1.0 passes on.
 
-use super::{Bounds, MQTT_ROLE, ROLE_BYTES_MAX, ROLES_MAX, RULES_BYTES_MAX, RoleRules, Rules, RulesError};
+use super::{
+    Bounds, MQTT_ROLE, ROLE_BYTES_MAX, ROLES_MAX, RULES_BYTES_MAX, RoleRules, Rules, RulesError, Traffic,
+};
 use crate::features::FeatureSet;
 use base::binary::Reader;
 use codec::topics::{PREFIX_BYTES_MAX, Space};
@@ -24,8 +27,9 @@ impl Rules {
         let settings =
             off.into_iter().chain(prefix).chain(self.mqtt.payloads().iter().map(ToString::to_string));
         let mut roles = self.roles.clone();
-        roles.extend(settings.map(|setting| RoleRules {
-            name: format!("{MQTT_ROLE}{setting}"),
+        let names = settings.map(|setting| format!("{MQTT_ROLE}{setting}")).chain(self.traffic.role_names());
+        roles.extend(names.map(|name| RoleRules {
+            name,
             off: Some(FeatureSet::EMPTY),
             bounds: Bounds::NONE,
         }));
@@ -48,18 +52,20 @@ impl Rules {
         }
         let read = read(Reader(bytes)).ok_or(RulesError::Form)?;
         let rules = Self::new(read.off, read.bounds, read.roles)?.with_mqtt(read.mqtt)?;
+        let rules = rules.with_traffic(read.traffic)?;
         if rules.pack() == bytes { Ok(rules) } else { Err(RulesError::Form) }
     }
 }
 
 fn read(mut from: Reader<'_>) -> Option<Rules> {
     let (off, bounds) = read_rule(&mut from)?;
-    let (mut roles, mut mqtt) = (Vec::new(), Space::default());
+    let (mut roles, mut mqtt, mut traffic) = (Vec::new(), Space::default(), Traffic::default());
     for _ in 0..usize::from(from.byte().ok()?).min(ROLES_MAX) {
         let length = from.byte().ok()?;
         let name = str::from_utf8(from.take(length.into()).ok()?).ok()?;
         let (has_off, (off, bounds)) = (from.flag().ok()?, read_rule(&mut from)?);
         match name.strip_prefix(MQTT_ROLE) {
+            None if traffic.read(name) => {}
             None => roles.push(RoleRules { name: name.to_owned(), off: has_off.then_some(off), bounds }),
             Some("off") => mqtt.is_off = true,
             Some(setting) => match setting.strip_prefix("prefix:") {
@@ -68,7 +74,7 @@ fn read(mut from: Reader<'_>) -> Option<Rules> {
             },
         }
     }
-    from.0.is_empty().then_some(Rules { off, bounds, roles, mqtt })
+    from.0.is_empty().then_some(Rules { off, bounds, roles, mqtt, traffic })
 }
 
 fn write_rule(off: FeatureSet, bounds: Bounds, out: &mut Vec<u8>) {

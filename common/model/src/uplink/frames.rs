@@ -30,6 +30,8 @@ pub const LINK_PROTOCOL: u32 = 9;
 pub const LINK_PROTOCOL_MIN: u32 = 8;
 /// The version that brought [`Down::Restart`].
 pub const RESTART_UPLINK: u32 = 9;
+/// The version that brought [`Down::Domain`].
+pub const DOMAIN_UPLINK: u32 = 9;
 /// The advice for a plane that speaks an older version.
 pub const UPGRADE_ADVICE: &str = "upgrade both planes to release 0.1.0 first";
 
@@ -192,6 +194,9 @@ pub enum Down {
     Inbox { shard: ShardId, packet: Vec<u8> },
     /// As `Drain`, but another data plane follows. Since protocol 9.
     Restart,
+    /// The other nodes in this node's failure domain, at most [`NODES_MAX`]; replaces the previous list.
+    /// Since protocol 9.
+    Domain { nodes: Vec<NodeId> },
 }
 
 /// The packet is not a frame. Nothing was changed.
@@ -262,6 +267,7 @@ impl Down {
         match &frame {
             Self::Delta(delta) => delta.realms_put.iter().try_for_each(check_realm)?,
             Self::Peers { peers } | Self::Watch { peers } => check_count("peers", peers.len(), NODES_MAX)?,
+            Self::Domain { nodes } => check_count("nodes", nodes.len(), NODES_MAX)?,
             Self::Routes { changes, .. } => {
                 changes.iter().try_for_each(|change| check_uri("URI", &change.uri))?;
             }

@@ -176,7 +176,11 @@ fn down() -> impl Strategy<Value = Down> {
         (id(), any::<[u8; 16]>()).prop_map(|(seq, node)| Down::Unroute { seq, node: NodeId(node) }),
         (policy(), ".{0,40}").prop_map(|(policy, uri)| Down::Revoke { realm: RealmId(7), policy, uri }),
         prop::collection::vec(retained(), 0..4).prop_map(|topics| Down::Retained { topics }),
-        prop_oneof![Just(Down::Drain), Just(Down::Restart)],
+        prop_oneof![
+            Just(Down::Drain),
+            Just(Down::Restart),
+            Just(Down::Domain { nodes: vec![NodeId([7; 16])] })
+        ],
         ".{0,60}".prop_map(|reason| Down::Refuse { reason }),
         (shard(), numbers(), prop::option::of(".{0,60}"))
             .prop_map(|(shard, numbers, refusal)| Down::Stored { shard, numbers, refusal }),

@@ -1,8 +1,8 @@
-//! Frames about other nodes for the data plane: their relays, their routes, and revoked registrations.
+//! Frames about other nodes for the data plane: their relays, domains and routes, and revoked registrations.
 
-use base::ids::{Match, NODES_MAX, RealmId};
+use base::ids::{Match, NODES_MAX, NodeId, RealmId};
 use cluster::routes::remote::Remote;
-use model::uplink::{Down, Peer};
+use model::uplink::{DOMAIN_UPLINK, Down, Peer};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
@@ -14,6 +14,11 @@ pub struct RemoteUpdates {
     /// Nodes that the data plane connects to though they are down.
     watched: Option<Vec<Peer>>,
     watched_due: bool,
+    /// The other nodes of this node's failure domain.
+    domain: Option<Vec<NodeId>>,
+    domain_due: bool,
+    /// The data plane understands [`Down::Domain`].
+    takes_domain: bool,
     /// Registrations that are lost: after a partition there may be thousands.
     revocations: VecDeque<Down>,
     /// The number of frames that the uplink's queue has room for. Route changes wait when room is short;
@@ -29,7 +34,9 @@ impl RemoteUpdates {
     }
 
     /// A data plane is new, and knows nothing of other nodes.
-    pub fn restart(&mut self) {
+    pub fn restart(&mut self, protocol: u32) {
+        self.takes_domain = protocol >= DOMAIN_UPLINK;
+        self.domain_due = self.domain.is_some();
         self.peers_due = self.peers.is_some();
         self.watched_due = self.watched.is_some();
     }
@@ -49,6 +56,11 @@ impl RemoteUpdates {
     pub fn set_watched(&mut self, peers: Vec<Peer>) {
         self.watched_due |= self.watched.as_ref() != Some(&peers);
         self.watched = Some(peers);
+    }
+
+    pub fn set_domain(&mut self, nodes: Vec<NodeId>) {
+        self.domain_due |= self.domain.as_ref() != Some(&nodes);
+        self.domain = Some(nodes);
     }
 
     pub fn revoke(&mut self, realm: RealmId, policy: Match, uri: String) {
@@ -73,6 +85,9 @@ impl RemoteUpdates {
         }
         if is_held {
             return None;
+        }
+        if std::mem::take(&mut self.domain_due) && self.takes_domain {
+            return self.domain.clone().map(|nodes| Down::Domain { nodes });
         }
         if std::mem::take(&mut self.peers_due) {
             return self.peers.clone().map(|peers| Down::Peers { peers });
@@ -100,3 +115,23 @@ impl RemoteUpdates {
 pub const ROOM_KEPT: usize = 16;
 /// How soon an uplink without room is looked at again.
 pub const ROOM_RETRY: Duration = Duration::from_millis(2);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::uplink::LINK_PROTOCOL_MIN;
+
+    #[test]
+    fn each_data_plane_that_understands_it_hears_of_the_domain_once() {
+        let (mut updates, nodes) = (RemoteUpdates::new(), vec![NodeId([2; 16])]);
+        let frame = Some(Down::Domain { nodes: nodes.clone() });
+        let next = |updates: &mut RemoteUpdates| updates.next(Instant::now(), &mut Remote::default(), false);
+        updates.set_domain(nodes.clone());
+        updates.restart(LINK_PROTOCOL_MIN);
+        assert_eq!(next(&mut updates), None);
+        updates.restart(DOMAIN_UPLINK);
+        assert_eq!(next(&mut updates), frame);
+        updates.set_domain(nodes);
+        assert_eq!(next(&mut updates), None);
+    }
+}

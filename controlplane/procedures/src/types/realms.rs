@@ -26,6 +26,8 @@ json_types! {
         mqtt?: bool,
         mqtt_prefix?: String,
         mqtt_payloads?: Vec<String>,
+        node_tag?: String,
+        prefer_local?: bool,
         #[serde(flatten)] bounds: Bounds,
     }
     #[derive(Deserialize)]
@@ -110,6 +112,8 @@ impl From<&RealmConfig> for RealmSettings {
             mqtt: mqtt.is_off.then_some(false),
             mqtt_prefix: Some(mqtt.prefix().to_owned()).filter(|prefix| !prefix.is_empty()),
             mqtt_payloads: Some(payloads).filter(|payloads| !payloads.is_empty()),
+            node_tag: Some(realm.node_tag().to_owned()).filter(|tag| !tag.is_empty()),
+            prefer_local: realm.rules.traffic().prefer_local.then_some(true),
             bounds: realm.rules.bounds.into(),
         }
     }

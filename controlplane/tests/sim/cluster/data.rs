@@ -244,6 +244,7 @@ impl Data {
                 }
                 Ok(vec![])
             }
+            Down::Domain { .. } => Ok(vec![]),
             Down::Drain | Down::Restart | Down::Refuse { .. } => Err("nobody drains or refuses here".into()),
             Down::Stored { .. } => Err("nobody asked what is stored".into()),
             Down::Security { .. } => {

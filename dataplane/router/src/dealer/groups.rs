@@ -288,7 +288,7 @@ fn latest_elsewhere(cx: &Context<impl Clients>, key: &Registration) -> u64 {
 }
 
 /// Whether the policy allows any node's callee, so that local ones can be preferred.
-fn may_prefer_local(invoke: Invoke) -> bool {
+pub(super) fn may_prefer_local(invoke: Invoke) -> bool {
     match invoke {
         Invoke::RoundRobin | Invoke::Random | Invoke::LeastLoaded | Invoke::LeastLoadedSample => true,
         Invoke::Single | Invoke::First | Invoke::Last | Invoke::JumpHash => false,

@@ -7,6 +7,7 @@
 
 pub(super) mod kept;
 
+use super::groups::may_prefer_local;
 use super::node_choice;
 use crate::context::{Clients, Context};
 use crate::dealer::Dealer;
@@ -239,7 +240,12 @@ impl Dealer {
         let hash = if calling.terms.is(Terms::KEYED) { calling.key } else { calling.terms.session };
         let key = Key { hash, bound };
         let group = self.groups.get(group_at as usize).filter(|group| group.key.id == registration);
-        let here = group.map(|group| (group.share(), group.prefer_local && !bound));
+        let realms = &cx.routes.realms;
+        let is_ruled = |invoke| realms[realm].rules.traffic().prefer_local && may_prefer_local(invoke);
+        let here = group.map(|group| {
+            let share = group.share();
+            (share, !bound && (group.prefer_local || is_ruled(share.invoke)))
+        });
         let goes_on =
             |candidates: usize| candidates > tried.len() + 1 && !bound && !calling.terms.is(Terms::PROGRESS);
         let members = group.map_or(0, |group| group.members.len());
@@ -265,6 +271,11 @@ impl Dealer {
         }
         if !bound {
             hosts.retain(|host| !host.node.is_some_and(|node| tried.contains(&Target::Node(node).number())));
+        }
+        if cx.routes.realms[realm].rules.traffic().prefer_local && may_prefer_local(invoke) && !bound {
+            let is_near = |host: &Host| host.node.is_some_and(|node| cx.env.nodes.is_near(node));
+            let has_near = hosts.iter().any(is_near);
+            hosts.retain(|host| !has_near || is_near(host));
         }
         loop {
             let place = node_choice::choose(invoke, key, &hosts, turn, &mut cx.env.rng)?;

@@ -102,6 +102,9 @@ pub struct Nodes {
     live: NodeSet,
     /// Nodes to keep connections to, whether or not they may be sent to.
     watched: NodeSet,
+    /// The other nodes in this node's failure domain, and the live ones among them.
+    domain: Vec<NodeId>,
+    near: NodeSet,
     /// Where to start looking for the next index to reuse.
     hand: usize,
     /// Indexes reassigned since the last [`Nodes::take_reused`].
@@ -177,6 +180,25 @@ impl Nodes {
     #[inline]
     pub fn replace(&mut self, peers: &[Peer]) {
         self.live = self.place(peers);
+        self.find_near();
+    }
+
+    /// Whether a node is live and in this node's failure domain.
+    #[inline]
+    pub fn is_near(&self, node: u16) -> bool {
+        self.near.contains(node)
+    }
+
+    /// Replaces the list of the nodes in this node's failure domain.
+    pub fn set_domain(&mut self, nodes: &[NodeId]) {
+        nodes.clone_into(&mut self.domain);
+        self.find_near();
+    }
+
+    fn find_near(&mut self) {
+        let mut near = NodeSet::EMPTY;
+        self.domain.iter().filter_map(|id| self.known(*id)).for_each(|index| near.insert(index));
+        self.near = near.intersection(self.live);
     }
 
     /// Replaces the list of nodes to stay connected to even if they are not live.

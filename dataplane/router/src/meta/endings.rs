@@ -14,6 +14,8 @@ pub enum SessionFilter {
     Authrole(String),
     /// Those whose login would be refused now. Each gets its own reason.
     Refused,
+    /// Those that must go to a node with the tag of their realm.
+    WrongNode,
 }
 
 /// A request to end sessions.

@@ -207,11 +207,13 @@ impl<'a> Survey<'a> {
         part
     }
 
-    /// The rows of a node's shards add up.
+    /// The rows of a node's shards add up. Sessions of bound realms are not free to move, and do not count.
     pub fn node(self, router: &Router<impl SessionTable>) -> Part {
         let (mut part, cx) = (Part::default(), &router.cx);
+        let bound = cx.routes.realms.iter().filter(|realm| realm.is_bound());
+        let bound: u32 = bound.map(|realm| realm.sessions).sum();
         let row = [
-            ("holders", OwnedValue::from(cx.clients.count())),
+            ("holders", OwnedValue::from(cx.clients.count().saturating_sub(bound))),
             ("draining", (cx.env.draining || cx.env.is_stopping).into()),
         ];
         self.offer(epoch(router), OwnedValue::dict(row), &mut part);

@@ -203,7 +203,7 @@ fn ended(cause: Cause<'_>, text: &str) -> Reply {
         Cause::NotAuthorized | Cause::NoSuchRole => 403,
         Cause::SessionLimit => 429,
         Cause::NoSuchRealm => apispec::status_of(cause.uri()),
-        Cause::ShuttingDown | Cause::Unavailable | Cause::Other(_) => 503,
+        Cause::ShuttingDown | Cause::Unavailable | Cause::WrongNode | Cause::Other(_) => 503,
     };
     let text = if text.is_empty() { "the session has ended" } else { text };
     Reply::Ended { status, uri: cause.uri().to_owned(), text: text.to_owned() }
@@ -221,6 +221,7 @@ pub(super) fn close(sessions: &mut Sessions<impl Frontends>, id: ConnId) -> bool
 fn admit(sessions: &mut Sessions<impl Frontends>, slot: Slot, realm: &str) -> Result<Joining, JoinError> {
     sessions.check_realm_name(realm)?;
     let (index, settings) = sessions.find_realm(realm)?;
+    sessions.check_node(slot, index)?;
     if sessions.is_anonymous_in(slot, index) {
         check_anonymous(settings, sessions.router.cx.clients.peek(slot).origin.is_local())?;
     }

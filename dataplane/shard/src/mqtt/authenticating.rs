@@ -49,6 +49,9 @@ pub(super) fn log_in(
     cx.clients.mqtt(slot).auth_method = method;
     let id = cx.env.global_id();
     sessions.begin_login(slot, Joining { id, realm, ..Joining::default() }, None, user);
+    if !sessions.admit_to_node(slot, realm) {
+        return Ok(());
+    }
     let (conn, state) = (sessions.router.cx.clients.peek(slot), &sessions.router.cx.routes.realms[realm]);
     let Some(settings) = state.settings.as_ref().filter(|_| !state.needs_login) else {
         return check_offer(sessions, slot, (realm, id), user, offer);

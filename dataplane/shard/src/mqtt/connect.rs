@@ -113,6 +113,9 @@ pub(super) fn session_expiry_max_s(cx: &Context<Conns>) -> u32 {
 
 /// Gives a session to a client that has logged in.
 pub(super) fn join(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, joining: &Joining) {
+    if !sessions.admit_to_node(slot, joining.realm) {
+        return;
+    }
     let cx = &mut sessions.router.cx;
     if cx.env.draining {
         return ending::redirect(sessions, slot, true);

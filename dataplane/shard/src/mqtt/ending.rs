@@ -27,13 +27,18 @@ pub(crate) fn redirect(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, is_st
     } else {
         (Reason::USE_ANOTHER_SERVER, TOO_FULL)
     };
-    let mut notice = Notice::new(reason, words);
+    let notice = with_redirect(sessions, Notice::new(reason, words));
+    end_with(sessions, slot, notice, words);
+}
+
+/// Names the server of `mqtt.redirect`, if there is one.
+fn with_redirect(sessions: &Sessions<impl WithMqtt>, mut notice: Notice) -> Notice {
     let server = &sessions.router.cx.clients.config.mqtt.redirect;
     if !server.is_empty() {
         notice.reason = Reason::USE_ANOTHER_SERVER;
         notice.properties.server_reference = Some(server.clone());
     }
-    end_with(sessions, slot, notice, words);
+    notice
 }
 
 /// `cause` is for the operator.
@@ -125,10 +130,13 @@ pub(crate) fn leave_session(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) 
 pub(crate) fn end(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, end: End<'_>) {
     match end {
         End::Abort { cause, message, logged } => {
-            queue_farewell(sessions, slot, Notice::new(reason_of(cause), message), logged);
+            let notice = notice_of(sessions, cause, message);
+            queue_farewell(sessions, slot, notice, logged);
         }
         End::Leave { cause, message } => {
-            close(sessions, slot, reason_of(cause), if message.is_empty() { cause.uri() } else { message });
+            let words = if message.is_empty() { cause.uri() } else { message };
+            let notice = notice_of(sessions, cause, words);
+            end_with(sessions, slot, notice, words);
         }
         End::LoginRefused { refusal, message } => authenticating::refuse(sessions, slot, refusal, message),
         End::Expired(message) => close(sessions, slot, Reason::MAXIMUM_CONNECT_TIME, message),
@@ -151,12 +159,18 @@ fn hand_over(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) {
     }
 }
 
+fn notice_of(sessions: &Sessions<impl WithMqtt>, cause: Cause<'_>, words: &str) -> Notice {
+    let notice = Notice::new(reason_of(cause), words);
+    if cause == Cause::WrongNode { with_redirect(sessions, notice) } else { notice }
+}
+
 const fn reason_of(cause: Cause<'_>) -> Reason {
     match cause {
         Cause::Violation => Reason::PROTOCOL_ERROR,
         Cause::Unavailable | Cause::SessionLimit => Reason::QUOTA_EXCEEDED,
         Cause::NotAuthorized => Reason::NOT_AUTHORIZED,
         Cause::ShuttingDown => Reason::SERVER_SHUTTING_DOWN,
+        Cause::WrongNode => Reason::USE_ANOTHER_SERVER,
         _ => Reason::ADMINISTRATIVE_ACTION,
     }
 }

@@ -120,6 +120,7 @@ fn is_target<F: Frontends>(sessions: &Sessions<F>, slot: Slot, progress: &Ending
     let Session { id, realm, join_order, ref identity, .. } = *session;
     let is_whom = match &ending.whom {
         SessionFilter::All | SessionFilter::Refused => true,
+        SessionFilter::WrongNode => sessions.is_misplaced(slot, realm),
         SessionFilter::Mqtt => F::maps_topics(conn),
         SessionFilter::Session(session) => id == *session,
         SessionFilter::Authid(authid) => identity.name().is(authid),
@@ -132,6 +133,9 @@ fn end_target<F: Frontends>(sessions: &mut Sessions<F>, slot: Slot, ending: &End
     if ending.whom == SessionFilter::Refused {
         sessions.spend(RECHECK_NS);
         return revoking::recheck_login(sessions, slot);
+    }
+    if ending.whom == SessionFilter::WrongNode {
+        return sessions.send_away(slot, ending.realm);
     }
     if ending.silent {
         let session = sessions.session(slot);

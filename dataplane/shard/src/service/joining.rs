@@ -76,6 +76,9 @@ impl<F: Frontends> Sessions<F> {
 
     /// Opens a new session, or looks for the one to resume.
     pub(crate) fn join(&mut self, slot: Slot, joining: Joining, former: Former) {
+        if !self.admit_to_node(slot, joining.realm) {
+            return;
+        }
         match former {
             None => self.welcome(slot, joining),
             Some((session, token)) if self.can_resume(slot) => {
@@ -102,7 +105,7 @@ impl<F: Frontends> Sessions<F> {
             self.abort(slot, Cause::NoSuchRealm, "the realm was removed");
         } else if revoking::is_barred(self, slot, &joining) {
             self.refuse_login(slot, Refusal::Failed);
-        } else {
+        } else if self.admit_to_node(slot, joining.realm) {
             self.welcome(slot, joining);
         }
     }

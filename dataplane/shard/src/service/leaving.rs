@@ -85,6 +85,9 @@ impl<F: Frontends> Sessions<F> {
 
     /// Like [`Self::abort`], but logs a text that the client must not learn.
     pub(super) fn abort_for(&mut self, slot: Slot, cause: Cause<'_>, message: &str, logged: &str) {
+        if cause == Cause::WrongNode {
+            self.count(Counter::WrongNodeLogins);
+        }
         F::end(self, slot, End::Abort { cause, message, logged });
         self.hang_up(slot, 1002);
     }

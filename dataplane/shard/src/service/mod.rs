@@ -8,6 +8,7 @@
 //! ```
 
 pub(crate) mod authorizer;
+mod binding;
 pub(crate) mod endings;
 pub(crate) mod frontends;
 pub(crate) mod held;
@@ -62,6 +63,8 @@ pub(crate) struct Sessions<F> {
     caller: Vec<u8>,
     /// The current client has asked to resume a session.
     wanted: Option<Wanted>,
+    /// See [`Self::take_unserved`].
+    has_unserved_realms: bool,
 }
 
 impl<F: Frontends> Sessions<F> {
@@ -79,6 +82,7 @@ impl<F: Frontends> Sessions<F> {
             frontends,
             caller: Vec::new(),
             wanted: None,
+            has_unserved_realms: false,
         }
     }
 

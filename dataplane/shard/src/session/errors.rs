@@ -18,6 +18,8 @@ pub(crate) enum Cause<'a> {
     Unavailable,
     /// The user or the realm has too many sessions.
     SessionLimit,
+    /// The realm is bound to nodes with a tag that this one lacks.
+    WrongNode,
     /// Any other URI that was given with the request to end the session.
     Other(&'a str),
 }
@@ -47,7 +49,7 @@ impl<'a> Cause<'a> {
             Self::NoSuchRole => wamp::NO_SUCH_ROLE,
             Self::LoginFailed => wamp::AUTHENTICATION_FAILED,
             Self::NotAuthorized => wamp::NOT_AUTHORIZED,
-            Self::Unavailable | Self::SessionLimit => wamp::UNAVAILABLE,
+            Self::Unavailable | Self::SessionLimit | Self::WrongNode => wamp::UNAVAILABLE,
             Self::Other(uri) => uri,
         }
     }

@@ -5,11 +5,15 @@ use crate::conn::conns::Conns;
 use crate::service::Sessions;
 use crate::service::endings::GOODBYE_TIME;
 use crate::service::frontends::{End, Frontends};
+use crate::session::errors::Cause;
 use base::uri::wamp;
 use codec::wamp::encode::{self, Field};
 use codec::wamp::message::code;
 use identity::Slot;
 use router::context::Context;
+
+/// The close code of a connection whose client should connect to another node.
+const GOING_AWAY: u16 = 1_001;
 
 pub(crate) fn end(sessions: &mut Sessions<impl Frontends>, slot: Slot, end: End<'_>) {
     match end {
@@ -20,6 +24,10 @@ pub(crate) fn end(sessions: &mut Sessions<impl Frontends>, slot: Slot, end: End<
             sessions.router.cx.clients.reply(&mut sessions.router.cx.env, slot, |serializer, out| {
                 encode::dict_uri(serializer, out, code::ABORT, &details, cause.uri());
             });
+        }
+        // Common clients never reconnect after GOODBYE, but do so when the connection just closes.
+        End::Leave { cause: Cause::WrongNode, .. } if !sessions.session(slot).strict => {
+            sessions.hang_up(slot, GOING_AWAY);
         }
         End::Leave { cause, message } => say_goodbye(sessions, slot, cause.uri(), message),
         End::LoginRefused { refusal, message } => sessions.close_login(slot, refusal, message),

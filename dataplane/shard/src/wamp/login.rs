@@ -108,6 +108,7 @@ fn admit(
     sessions.check_realm_name(realm)?;
     check_roles(details)?;
     let (index, settings) = sessions.find_realm(realm)?;
+    sessions.check_node(slot, index)?;
     if settings.strict {
         check_types(details)?;
     }

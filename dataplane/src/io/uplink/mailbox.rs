@@ -38,7 +38,7 @@ impl Mailbox {
             FeedDown::Snapshot(new) => {
                 self.waiting.retain(|old| !matches!(old, FeedDown::Snapshot(old) if replaces(new, old)));
             }
-            FeedDown::Renewal(_) | FeedDown::Peers(_) | FeedDown::Watch(_) => {
+            FeedDown::Renewal(_) | FeedDown::Peers(_) | FeedDown::Watch(_) | FeedDown::Domain(_) => {
                 self.waiting.retain(|old| discriminant(old) != discriminant(&down));
             }
             FeedDown::Stats | FeedDown::Drain

@@ -3,10 +3,13 @@
 //! A message's key ranks the members, equally on all shards, so a shard that cannot deliver it goes on where
 //! the last one stopped. For `$share` the key is the place in the ring of members where the shard's turn is.
 //! For `$oshare` it stands for publisher and topic, and a member that comes or goes moves only its own keys.
+//!
+//! In a realm with `prefer_local`, a message's first try is among the nearest members. Distances differ from
+//! node to node, so further tries go over all members, in the order that all shards agree on.
 
 use crate::broker::keys::score;
 use crate::env::ShardEnv;
-use crate::env::nodes::NodeSet;
+use crate::env::nodes::{NodeSet, Nodes};
 use crate::mesh::Address;
 use crate::routes::groups::{Group, GroupId, Member};
 use crate::routes::overlay::Source;
@@ -20,7 +23,7 @@ const RANK_NS: usize = 4;
 pub(super) fn next(
     group: &mut Group,
     address: &mut Address,
-    live: NodeSet,
+    (live, prefers_local): (NodeSet, bool),
     env: &mut ShardEnv,
 ) -> Option<(Member, Source)> {
     let Address { member: last, key, tries, was_denied, .. } = *address;
@@ -33,12 +36,19 @@ pub(super) fn next(
     let chosen = if GroupId(address.group).is_ordered() {
         env.budget.spend(group.size() * RANK_NS);
         let best = |above| best_ranked(ring(0), key, above);
-        let later = if tries == 0 { None } else { best(Some(score(key, last))) };
+        let later = match tries {
+            0 if prefers_local => nearest_ranked(ring(0), key, &env.nodes),
+            0 => None,
+            // The nearest member may have had any rank.
+            1 if prefers_local => best_ranked(ring(0).filter(|(member, _)| member.id != last), key, None),
+            _ => best(Some(score(key, last))),
+        };
         later.or_else(|| best(None).filter(|_| may_restart))?
     } else if tries == 0 {
         // Shards start at different members, so that their first messages spread too.
         let turn = group.turn.unwrap_or_else(|| env.global_id());
-        let idle = ring(turn).find(|(member, _)| !member.is_busy);
+        let all_idle = || ring(turn).filter(|(member, _)| !member.is_busy);
+        let idle = if prefers_local { first_nearest(all_idle(), env) } else { all_idle().next() };
         let chosen = idle.or_else(|| ring(turn).next())?;
         (address.key, group.turn) = (chosen.0.id, Some(chosen.0.id.wrapping_add(1)));
         chosen
@@ -51,12 +61,61 @@ pub(super) fn next(
 }
 
 /// Whether a new message would find a member that is not busy.
-pub(super) fn has_room(group: &Group, address: &Address, live: NodeSet) -> bool {
+pub(super) fn has_room(
+    group: &Group,
+    address: &Address,
+    (live, prefers_local): (NodeSet, bool),
+    nodes: &Nodes,
+) -> bool {
     if GroupId(address.group).is_ordered() {
-        return best_ranked(group.ring(0, live), address.key, None)
-            .is_some_and(|(member, _)| !member.is_busy);
+        let (ring, key) = (group.ring(0, live), address.key);
+        let first =
+            if prefers_local { nearest_ranked(ring, key, nodes) } else { best_ranked(ring, key, None) };
+        return first.is_some_and(|(member, _)| !member.is_busy);
     }
     group.ring(0, live).any(|(member, _)| !member.is_busy)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Distance {
+    Node,
+    Domain,
+    Cluster,
+}
+
+fn distance(place: Source, nodes: &Nodes) -> Distance {
+    match place {
+        Source::Shard(_) => Distance::Node,
+        Source::Node(node) if nodes.is_near(node) => Distance::Domain,
+        Source::Node(_) => Distance::Cluster,
+    }
+}
+
+/// The first of the nearest members.
+#[inline(never)]
+fn first_nearest(
+    members: impl Iterator<Item = (Member, Source)>,
+    env: &mut ShardEnv,
+) -> Option<(Member, Source)> {
+    let mut best = None;
+    for entry in members {
+        env.budget.spend(RANK_NS);
+        match distance(entry.1, &env.nodes) {
+            Distance::Node => return Some(entry),
+            far if best.is_none_or(|(least, _)| far < least) => best = Some((far, entry)),
+            _ => {}
+        }
+    }
+    best.map(|(_, entry)| entry)
+}
+
+/// Of the nearest members, the one with the lowest score.
+fn nearest_ranked(
+    members: impl Iterator<Item = (Member, Source)>,
+    key: u64,
+    nodes: &Nodes,
+) -> Option<(Member, Source)> {
+    members.min_by_key(|(member, place)| (distance(*place, nodes), score(key, member.id)))
 }
 
 /// The member with the lowest score above a bound.

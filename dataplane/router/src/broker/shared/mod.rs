@@ -126,9 +126,11 @@ impl Shared {
     /// Tries the members after that of the address until one takes the copy.
     fn offer(&mut self, cx: &mut Context<impl Clients>, table: &Table, mut offer: Offer<'_>) -> Outcome {
         let (id, published, mut refused) = (GroupId(offer.address.group), offer.published, None);
+        let prefers_local = cx.routes.realms[offer.realm].rules.traffic().prefer_local;
         while let Some(group) = cx.routes.realms[offer.realm].groups.get(id) {
             cx.env.budget.spend(TRY_NS);
-            let chosen = choice::next(group, &mut offer.address, cx.routes.folded.live, &mut cx.env);
+            let chosen =
+                choice::next(group, &mut offer.address, (cx.routes.folded.live, prefers_local), &mut cx.env);
             let queue = group.queue.as_deref().filter(|_| published.delivery().qos != Qos::Zero);
             // Only a member's shard can tell whether it is in a restricted audience.
             let is_for_all = || Extra::parse(published.extra).is_some_and(|extra| !extra.is_restricted());

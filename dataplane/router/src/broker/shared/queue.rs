@@ -45,7 +45,8 @@ impl Broker {
                 return Some(Handed::Sent);
             };
             let address = first_address(&cx.env, id, Slot::NONE, published.topic);
-            if !choice::has_room(cx.routes.realms[realm].groups.get(id)?, &address, cx.routes.folded.live) {
+            let among = (cx.routes.folded.live, cx.routes.realms[realm].rules.traffic().prefer_local);
+            if !choice::has_room(cx.routes.realms[realm].groups.get(id)?, &address, among, &cx.env.nodes) {
                 return None;
             }
             match self.shared.offer(cx, &self.table, Offer { realm, slot: Slot::NONE, address, published }) {

@@ -48,9 +48,13 @@ impl Certificates {
 pub(crate) fn renew(sessions: &mut Sessions<impl Frontends>, renewal: &Renewal) {
     let before = sessions.router.cx.clients.config.tls.clone();
     let config = &mut sessions.router.cx.clients.config;
+    let has_new_tags = config.tags != renewal.config.tags;
     config.renew(renewal);
     let config = config.for_router();
     sessions.router.renew(config, renewal.secrets.as_ref().map(|it| (&it.keys, it.tls.as_ref())));
+    if has_new_tags {
+        sessions.follow_tags();
+    }
     let (config, check) = (&sessions.router.cx.clients.config, &mut sessions.users.certificates);
     for listener in 0..config.listeners.len() {
         let [old, new] = [&before, &config.tls].map(|tls| tls.clients(listener).map(|it| it.digest));
