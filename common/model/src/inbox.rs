@@ -240,6 +240,9 @@ pub enum Reason {
     TooMany,
     #[error("the node has lost contact with the stored session; connect again")]
     Interrupted,
+    /// Since uplink 9.
+    #[error("no node that could store persistent sessions of this realm is up")]
+    NoStorage,
 }
 
 /// A short name of a client, equal on all nodes.

@@ -31,6 +31,7 @@ fn show(view: &PartitionView) -> Partition {
     });
     Partition {
         id: view.id.to_string(),
+        tag: Some(view.tag.clone()).filter(|tag| !tag.is_empty()),
         health: match view.health {
             Health::Healthy => PartitionHealth::Healthy,
             Health::Degraded => PartitionHealth::Degraded,
@@ -56,8 +57,8 @@ pub async fn begin_move(inbox: &InboxHandle, it: PartitionMove) -> Result<Partit
     let (from, to) = (node_id(it.from)?, node_id(it.to)?);
     let view = views(inbox).await?.into_iter().find(|view| view.id.to_string() == it.partition);
     let view = view.ok_or_else(|| Refusal::not_found("there is no such partition"))?;
-    let (id, can_take) =
-        (view.id, inbox.with_partitions(move |partitions| partitions.can_take_replicas(to)).await);
+    let id = view.id;
+    let can_take = inbox.with_partitions(move |partitions| partitions.can_take_replica(to, id)).await;
     match () {
         () if view.moving_from.or(view.moving_to).is_some() => {
             return Err(invalid("the partition is moving already"));
@@ -67,7 +68,8 @@ pub async fn begin_move(inbox: &InboxHandle, it: PartitionMove) -> Result<Partit
             return Err(invalid(format!("node {to} has a replica of it already")));
         }
         () if can_take != Some(true) => {
-            return Err(invalid(format!("node {to} is unknown, down, leaving or full")));
+            let causes = "is unknown, down, leaving or full, or lacks the storage role or the tag";
+            return Err(invalid(format!("node {to} {causes}")));
         }
         () => inbox.with_partitions(move |partitions| partitions.order(id, Order::Move { from, to })).await,
     };

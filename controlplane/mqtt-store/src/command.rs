@@ -1,6 +1,7 @@
 //! The commands in a partition's log, format 1. Fields and variants count by position, so new ones go to the
 //! end. Each command concerns the node that has proposed it, its *origin*.
 
+use crate::event::Version;
 use crate::import::Import;
 use base::ids::{NodeId, RealmId};
 use model::inbox::{Filter, Share, client_key};
@@ -78,8 +79,8 @@ pub enum Command<'a> {
         level: u64,
         bytes: u64,
     },
-    /// Moves a session's contents to the session with the same key in another partition.
-    Absorb {
+    /// Begins to move a session to another partition, or takes the next step of its move.
+    Move {
         key: u64,
         heir: PartitionId,
     },
@@ -101,8 +102,8 @@ pub enum Upkeep {
     Tick,
     Configure(Limits),
     NodeGone(NodeId),
-    /// The target has taken the messages up to this sequence.
-    Forwarded(PartitionId, u64),
+    /// The target has taken the messages up to this sequence, and then had these interests.
+    Forwarded(PartitionId, u64, Version),
     /// These wills are published, or too late.
     WillsDone(Vec<(u64, u64)>),
     /// The first messages of a group, each with the persistent member that is to get it, if any.
@@ -170,14 +171,49 @@ pub struct Envelope<S> {
     pub expires_ms: Option<u64>,
     /// The key of the publisher's session, if that is in this partition.
     pub publisher: Option<u64>,
+    /// The same in all envelopes of one deposit, so that a session that moves takes it once. 0: none.
+    pub id: u64,
 }
 
-/// For the session that [absorbs](Command::Absorb) another.
+/// A part of a session that [moves](Command::Move), for the session with this key in the target.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum Bequest {
-    Filters(u64, Vec<Filter>),
+pub struct Bequest {
+    pub key: u64,
+    pub part: Part,
+}
+
+/// In the order in which they come.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Part {
+    /// The payload is the will.
+    Head(Head),
+    /// A message that was sent to the client and is not acknowledged.
+    Sent {
+        identifiers: Vec<u32>,
+        packet: u16,
+        given: u64,
+        is_received: bool,
+    },
     /// With its subscription identifiers.
-    Message(u64, Vec<u32>),
+    Queued(Vec<u32>),
+    Filters(Vec<Filter>),
+    /// A publication that has reached the source since. The target applies its own filters.
+    Published,
+    End,
+    /// An operator has removed the session meanwhile.
+    Removed,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Head {
+    pub name: String,
+    pub user: String,
+    pub held: Vec<u16>,
+    pub will_delay_s: Option<u32>,
+    pub expiry_s: u32,
+    pub left_ms: u64,
+    pub dropped: u64,
+    pub packets_given: u64,
 }
 
 /// How a message is delivered to one session.
@@ -212,6 +248,8 @@ pub struct Opening {
     pub evicts: Option<u64>,
     /// The client is connected already, so the wills of earlier connections must not be published any more.
     pub is_late: bool,
+    /// The session has [moved](crate::event::Event::Moved) from here, and is nowhere else now.
+    pub has_looked_elsewhere: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -255,8 +293,18 @@ pub enum Room {
 
 impl Envelope<&str> {
     pub fn into_owned(self) -> Envelope<String> {
-        let Self { realm, uri, shares, bequest, qos, retain, expires_ms, publisher } = self;
-        Envelope { realm, uri: uri.map(str::to_owned), shares, bequest, qos, retain, expires_ms, publisher }
+        let Self { realm, uri, shares, bequest, qos, retain, expires_ms, publisher, id } = self;
+        Envelope {
+            realm,
+            uri: uri.map(str::to_owned),
+            shares,
+            bequest,
+            qos,
+            retain,
+            expires_ms,
+            publisher,
+            id,
+        }
     }
 }
 

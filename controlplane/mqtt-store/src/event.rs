@@ -2,7 +2,7 @@
 
 use crate::command::{Envelope, Line, Sender};
 use crate::values::Listed;
-use base::ids::RealmId;
+use base::ids::{NodeId, RealmId};
 use model::inbox::{Body, Interest, Opened, Reason};
 use partitions::PartitionId;
 use serde::{Deserialize, Serialize};
@@ -53,8 +53,8 @@ pub enum Event<'a> {
     },
     /// Asks the leader's own gateway to offer these to another partition.
     Forward(PartitionId, Vec<(u64, Envelope<String>, Body)>),
-    /// The messages of that partition up to this sequence are here.
-    Taken(PartitionId, u64),
+    /// The messages of that partition up to this sequence are here, and their interests in this version.
+    Taken(PartitionId, u64, Version),
     Probed(Line, u64, bool),
     Sessions(u64, Vec<Listed>),
     /// The removal or purge with this ticket is done.
@@ -64,6 +64,12 @@ pub enum Event<'a> {
     Imported(bool),
     /// The last event about a line that its gateway has given up.
     Abandoned(Line),
+    /// The session that the line wants to open is on its way to or from this partition.
+    Moving(Line),
+    /// It has left for another partition.
+    Moved(Line),
+    /// Interests have moved to that partition, and it has them from this version on.
+    Floor(PartitionId, Version),
 }
 
 /// From a gateway.
@@ -81,11 +87,13 @@ pub enum Tell {
         members: Vec<Option<(u64, PartitionId)>>,
         is_over: bool,
     },
-    Taken(PartitionId, u64),
+    Taken(PartitionId, u64, Version),
     Probe(Probe),
     Sessions(u64, Query),
     /// The clients of the will guards with these keys have connected to this node.
     Returned(Vec<u64>),
+    /// The data planes that this node's reaches although their control planes are down, with their epochs.
+    Orphans(Vec<(NodeId, u64)>),
 }
 
 /// Asks whether the receivers have room for a message of this size.

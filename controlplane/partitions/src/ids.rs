@@ -4,8 +4,8 @@ use crate::log::ReplicaId;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The partitions that one node has founded together. A cluster has one set, unless it is made of nodes that
-/// began apart. The smallest is the *primary* one, which takes new keys.
+/// The partitions that one node has founded together. A cluster has one set without a tag and one for each
+/// tag in use, unless it is made of nodes that began apart. The smallest of each tag takes new keys.
 ///
 /// ```text
 /// day of founding u16 │ random u32 │ partitions - 1 u8 │ 0 u8
@@ -16,6 +16,13 @@ pub struct SetId(u64);
 /// A set, with the partition's index in the last byte.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct PartitionId(pub u64);
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Set {
+    pub id: SetId,
+    /// Its replicas belong on the nodes that have this tag. Empty: on all nodes that store.
+    pub tag: String,
+}
 
 pub const SLOTS: u64 = 4_096;
 

@@ -23,7 +23,7 @@ mod values;
 mod wire;
 
 pub use host::{Backup, Partitions, Restore};
-pub use ids::{PartitionId, SLOTS, SetId};
+pub use ids::{PartitionId, SLOTS, Set, SetId};
 pub use machine::{Batch, Entry, Machine, Payload};
 pub use replica::{Leader, Read};
 pub use values::{

@@ -39,6 +39,15 @@ pub enum Arrival {
 pub struct Malformed;
 
 impl Stream {
+    /// Its frames follow the one with this number.
+    pub fn after(sent: u64) -> Self {
+        Self { sent, ..Self::default() }
+    }
+
+    pub fn sent(&self) -> u64 {
+        self.sent
+    }
+
     pub fn send(&mut self, message: &Message) {
         let start = self.outgoing.len();
         if self.starts.len() <= start / FRAME_BYTES {

@@ -12,6 +12,9 @@ pub struct Settings {
     pub count: u16,
     pub threads: usize,
     pub failure_domain: String,
+    /// Otherwise the node is only a client, and gives up the replicas that it has.
+    pub stores: bool,
+    pub tags: Vec<String>,
     /// Silence of a leader after which another is elected.
     pub election_timeout: Duration,
     /// Absence of a node after which its replicas are replaced.
@@ -40,6 +43,8 @@ impl Default for Settings {
             count: 16,
             threads: 1,
             failure_domain: String::new(),
+            stores: true,
+            tags: Vec::new(),
             election_timeout: Duration::from_secs(2),
             replace_after: Duration::from_secs(300),
             settle_time: Duration::from_secs(10),
@@ -60,7 +65,7 @@ pub struct Member {
 /// The wishes and limits of a node, as all others know them.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Intent {
-    /// A first set is founded when some node wants one and all allow it.
+    /// A set is founded when some node wants one and all allow it. This asks for one without a tag.
     pub wants_set: bool,
     pub allows_set: bool,
     /// It will be back: it gives up its leaders, and its vote where that is one of two.
@@ -91,6 +96,8 @@ pub enum Order {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartitionView {
     pub id: PartitionId,
+    /// That of its set.
+    pub tag: String,
     pub health: Health,
     pub leader: Option<NodeId>,
     pub replicas: Vec<ReplicaView>,

@@ -1,6 +1,6 @@
 //! Messages between the partitions of two nodes.
 
-use crate::ids::{PartitionId, SetId};
+use crate::ids::{PartitionId, Set};
 use crate::log::{EntryId, Span};
 use crate::placement::Placement;
 use crate::values::{Intent, Order};
@@ -14,6 +14,8 @@ pub enum Message {
     /// Shows that the sender is alive, and that no frame before it was lost.
     Beat {
         wall_ms: u64,
+        /// The next one comes after this many heartbeat periods at the latest.
+        pause: u8,
     },
     /// Frames to the sender were lost. It has ended all attachments with the receiver, and needs its status.
     Lost,
@@ -83,11 +85,15 @@ pub struct Status {
     /// Random for each run of the process.
     pub run: u64,
     pub failure_domain: String,
+    pub stores: bool,
+    pub tags: Vec<String>,
+    /// Tags for which it asks for a set.
+    pub wanted_tags: Vec<String>,
     pub intent: Intent,
     pub is_disk_failing: bool,
     /// Nodes whose address a node with a new disk has taken. One that has started since never hears of them.
     pub replaced: Vec<NodeId>,
-    pub sets: Vec<SetId>,
+    pub sets: Vec<Set>,
     /// Sorted by partition.
     pub reports: Vec<Report>,
 }
@@ -119,12 +125,20 @@ impl Status {
         Some(&self.reports[self.reports.binary_search_by_key(&partition, |it| it.partition).ok()?])
     }
 
+    /// Whether replicas of a set with this tag belong on the node. One that has never been heard may do.
+    pub fn suits(&self, tag: &str) -> bool {
+        self.run == 0 || (self.stores && (tag.is_empty() || self.tags.iter().any(|it| it == tag)))
+    }
+
     pub fn is_valid(&self) -> bool {
-        self.sets.len() <= SETS_MAX
+        let mut tags = self.sets.iter().map(|set| &set.tag).chain(&self.tags).chain(&self.wanted_tags);
+        [self.sets.len(), self.tags.len(), self.wanted_tags.len()].iter().all(|count| *count <= SETS_MAX)
+            && tags.all(|tag| tag.len() <= TAG_BYTES_MAX)
             && self.reports.is_sorted_by_key(|report| report.partition)
             && self.reports.iter().all(|report| report.placement.roster.is_valid())
     }
 }
 
-/// One for each node that a cluster can have.
-pub const SETS_MAX: usize = base::ids::NODES_MAX;
+/// So that 16 bits can number all partitions.
+pub const SETS_MAX: usize = 255;
+const TAG_BYTES_MAX: usize = 255;

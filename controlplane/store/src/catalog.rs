@@ -22,6 +22,7 @@ pub struct Catalog {
     realms: BTreeMap<String, Entry>,
     names: BTreeMap<RealmId, String>,
     realms_max: usize,
+    revision: u64,
 }
 
 labels! {
@@ -85,7 +86,7 @@ impl Catalog {
     /// Begins with the realms of the configuration. Duplicate names or ids are an error.
     pub fn new(config: &[RealmConfig], realms_max: u32) -> Result<Self, RealmError> {
         let mut catalog =
-            Self { realms: BTreeMap::new(), names: BTreeMap::new(), realms_max: realms_max as usize };
+            Self { realms: BTreeMap::new(), names: BTreeMap::new(), realms_max: realms_max as usize, revision: 0 };
         for realm in config {
             catalog.check_name(&realm.name)?;
             catalog.insert(realm.clone(), Origin::Config);
@@ -144,6 +145,7 @@ impl Catalog {
         self.realms.remove(name)?;
         let id = RealmId::of(name);
         self.names.remove(&id);
+        self.revision += 1;
         Some(id)
     }
 
@@ -197,13 +199,18 @@ impl Catalog {
         };
         changes
             .extend(next.realms.values().filter(is_new).map(|entry| Taken::Put(Realm::from(&entry.config))));
-        *self = next;
+        *self = Self { revision: self.revision + 1, ..next };
         Ok(changes)
     }
 
     /// The number of realms without that of the administrators, which the router makes itself.
     pub fn counted(&self) -> usize {
         self.realms.len() - usize::from(self.realms.contains_key(ADMIN_REALM))
+    }
+
+    /// Rises with each change.
+    pub fn revision(&self) -> u64 {
+        self.revision
     }
 
     pub fn len(&self) -> usize {
@@ -258,6 +265,7 @@ impl Catalog {
     fn insert(&mut self, config: RealmConfig, origin: Origin) {
         self.names.insert(RealmId::of(&config.name), config.name.clone());
         self.realms.insert(config.name.clone(), Entry { config, origin });
+        self.revision += 1;
     }
 }
 

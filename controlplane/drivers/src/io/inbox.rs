@@ -97,7 +97,8 @@ pub fn start(
     let (sender, inputs) = mpsc::unbounded_channel();
     let (shards, sender_to_shards) = Shards::new(handle);
     let ends = (shards, Nodes::new(cluster, &config.cluster));
-    let task = Task::new(gateway, migration, disk, ends, config.mqtt.owner_wait);
+    let mut task = Task::new(gateway, migration, disk, ends, config.mqtt.owner_wait);
+    task.presence().runs_no_data_plane = !config.roles.has_data_plane();
     spawn_vital_thread("partitions", async move {
         if !cpus.is_empty() {
             placement::bind(&cpus).expect("these CPUs were tried at the start");

@@ -9,7 +9,8 @@ use crate::event::{Tell, Version};
 use crate::gateway::Gateway;
 use crate::gateway::routes::Place;
 use crate::state::Partition;
-use partitions::{Batch, PartitionId, Partitions, SetId};
+use base::ids::RealmId;
+use partitions::{Batch, PartitionId, Partitions, Set, SetId};
 use std::collections::VecDeque;
 use std::ops::{Index, IndexMut};
 use std::time::{Duration, Instant};
@@ -19,7 +20,7 @@ use tracing::{info, warn};
 pub struct Attachments {
     all: Vec<Attachment>,
     /// In order, each with the place of its first partition.
-    sets: Vec<(SetId, Place)>,
+    sets: Vec<(Set, Place)>,
     /// Partitions whose interests are not known.
     unlisted: usize,
     send_at: Option<Instant>,
@@ -42,6 +43,10 @@ pub struct Attachment {
     pub is_listed: bool,
     /// That of the interests in the routes, if they are exactly those.
     pub version: Option<Version>,
+    /// The last version that it has named. The routes have at least that.
+    pub synced: Option<Version>,
+    /// Interests have moved here that the routes lack, so it is not listed until they have this version.
+    pub floor: Option<Version>,
     /// Changes to confirm, each with the update of the shards that has them, once that is known.
     pub unconfirmed: VecDeque<(u64, Option<u64>)>,
     pub is_trimming: bool,
@@ -75,13 +80,21 @@ impl IndexMut<Place> for Attachments {
 }
 
 impl Attachments {
-    pub fn follow_sets(&mut self, now: Instant, sets: &[SetId]) {
-        let is_known = |set: &&SetId| self.sets.iter().any(|(known, _)| known == *set);
-        for &set in sets.iter().filter(|set| !is_known(set)).collect::<Vec<_>>() {
-            self.sets.push((set, self.all.len() as Place));
-            self.sets.sort_unstable();
-            self.unlisted += usize::from(set.count());
-            self.all.extend(set.partitions().map(|id| Attachment {
+    pub fn follow_sets(&mut self, now: Instant, sets: &[Set]) {
+        if self.sets.iter().map(|(set, _)| set).eq(sets) {
+            return;
+        }
+        for set in sets {
+            let at = match self.sets.binary_search_by_key(&set.id, |(known, _)| known.id) {
+                Ok(at) => {
+                    self.sets[at].0.tag.clone_from(&set.tag);
+                    continue;
+                }
+                Err(at) => at,
+            };
+            self.sets.insert(at, (set.clone(), self.all.len() as Place));
+            self.unlisted += usize::from(set.id.count());
+            self.all.extend(set.id.partitions().map(|id| Attachment {
                 id,
                 stage: Stage::Detached,
                 attachments: 0,
@@ -90,6 +103,8 @@ impl Attachments {
                 list: 0,
                 is_listed: false,
                 version: None,
+                synced: None,
+                floor: None,
                 unconfirmed: VecDeque::new(),
                 is_trimming: false,
                 is_new: false,
@@ -108,17 +123,31 @@ impl Attachments {
     }
 
     pub fn place(&self, id: PartitionId) -> Option<Place> {
-        let (set, first) = self.sets.iter().find(|(set, _)| *set == id.set())?;
-        (u16::from(id.index()) < set.count()).then_some(first + Place::from(id.index()))
+        let (set, first) = self.sets.iter().find(|(set, _)| set.id == id.set())?;
+        (u16::from(id.index()) < set.id.count()).then_some(first + Place::from(id.index()))
+    }
+
+    /// The set that takes the new keys of the realms with this tag.
+    pub fn first_with(&self, tag: &str) -> Option<SetId> {
+        self.sets.iter().find(|(set, _)| set.tag == tag).map(|(set, _)| set.id)
     }
 
     pub fn primary(&self) -> Option<SetId> {
-        self.sets.first().map(|(set, _)| *set)
+        self.first_with("")
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.sets.is_empty()
     }
 
     /// The partition of a key that is in none yet.
-    pub fn by_hash(&self, key: u64) -> Option<Place> {
-        self.place(self.primary()?.partition_of(key))
+    pub fn by_hash(&self, tag: &str, key: u64) -> Option<Place> {
+        self.place(self.first_with(tag)?.partition_of(key))
+    }
+
+    /// The partition of a key in each set.
+    pub fn in_each_set(&self, key: u64) -> impl Iterator<Item = Place> {
+        self.sets.iter().map(move |(set, first)| first + Place::from(set.id.partition_of(key).index()))
     }
 
     pub fn has_several_sets(&self) -> bool {
@@ -130,7 +159,32 @@ impl Attachments {
     }
 
     pub fn set_listed(&mut self, place: Place) {
-        self.unlisted -= usize::from(!std::mem::replace(&mut self[place].is_listed, true));
+        if self[place].floor.is_none() {
+            self.unlisted -= usize::from(!std::mem::replace(&mut self[place].is_listed, true));
+        }
+    }
+
+    /// Versions of different eras do not compare. Then only those of the present leader count.
+    pub fn set_floor(&mut self, place: Place, floor: Version) {
+        let it = &mut self[place];
+        let is_current = it.stage == Stage::Ready || it.is_new;
+        let reaches =
+            |known: Version| if known.era == floor.era { known.count >= floor.count } else { is_current };
+        if !it.synced.is_some_and(reaches) {
+            it.floor = it.floor.filter(|old| old.era == floor.era && old.count > floor.count).or(Some(floor));
+            let was_listed = std::mem::take(&mut it.is_listed);
+            self.unlisted += usize::from(was_listed);
+        }
+    }
+
+    /// Returns whether the partition has reached its floor with this version.
+    pub fn set_synced(&mut self, place: Place, version: Version) -> bool {
+        let it = &mut self[place];
+        (it.version, it.synced) = (Some(version), Some(version));
+        it.unconfirmed.push_back((version.count, None));
+        let has_reached = it.floor.take_if(|it| it.era != version.era || it.count <= version.count).is_some();
+        self.set_listed(place);
+        has_reached
     }
 
     pub fn detach(&mut self, now: Instant, place: Place) {
@@ -204,10 +258,14 @@ impl Gateway {
         self.partitions.tell(self.attachments[place].id, message);
     }
 
+    /// The partition that has a client's session.
+    pub(super) fn existing_home(&self, key: u64) -> Option<Place> {
+        self.routes.places_of(key).min_by_key(|place| self.attachments[*place].id)
+    }
+
     /// The partition that has a client's session, or would get it.
-    pub(super) fn home(&self, key: u64) -> Option<Place> {
-        let existing = self.routes.places_of(key).min_by_key(|place| self.attachments[*place].id);
-        existing.or_else(|| self.attachments.by_hash(key))
+    pub(super) fn home(&self, realm: RealmId, key: u64) -> Option<Place> {
+        self.existing_home(key).or_else(|| self.attachments.by_hash(self.bindings.tag_of(realm), key))
     }
 
     /// Moves each partition on as far as it can go, and brings the shards up to date.
@@ -215,14 +273,14 @@ impl Gateway {
         let (now, may_watch) = (self.now(), !self.presence.is_legacy && self.exporting.is_none());
         let (mut has_new, mut has_fallen) = (false, false);
         for place in self.attachments.places() {
-            let Attachment { id, stage, detached_at, version, is_listed, is_new, .. } =
+            let Attachment { id, stage, detached_at, version, floor, is_listed, is_new, .. } =
                 self.attachments[place];
             has_new |= is_new;
             if stage == Stage::Attached && may_watch {
                 self.attachments[place].stage = Stage::Watching { is_listing: false };
                 self.tell(place, &Tell::Watch(version));
             } else if stage == Stage::Detached {
-                if !is_listed && may_watch && detached_at + LOCAL_LIST_DELAY <= now {
+                if !is_listed && floor.is_none() && may_watch && detached_at + LOCAL_LIST_DELAY <= now {
                     self.list_from_replica(place);
                 }
                 if detached_at + DOWN_DELAY <= now
@@ -236,7 +294,7 @@ impl Gateway {
         if has_new {
             self.resume_ready();
         }
-        if self.attachments.primary().is_none() {
+        if self.attachments.is_empty() {
             self.unblock();
         }
         if has_fallen {
@@ -277,7 +335,8 @@ impl Gateway {
 
     fn tend_data_plane(&mut self) {
         let since = self.shards.silent_since.max(self.joined_at).filter(|_| self.shards.epoch().is_none());
-        let has_none = since.is_some_and(|since| since + HELLO_WAIT <= self.now());
+        let has_none =
+            self.presence.runs_no_data_plane || since.is_some_and(|it| it + HELLO_WAIT <= self.now());
         let has_shards = self.shards.pick(0).is_some() && !self.presence.is_stopping;
         let had_none = std::mem::replace(&mut self.attachments.has_no_data_plane, has_none);
         let had_shards = std::mem::replace(&mut self.attachments.has_shards, has_shards);
@@ -295,6 +354,9 @@ impl Gateway {
             self.attachments.send(&mut self.partitions, place, |_| Command::DataPlane(epoch));
         }
         self.tell(place, &Tell::HasShards(self.attachments.has_shards));
+        if !self.orphans.is_empty() {
+            self.tell(place, &Tell::Orphans(self.orphans.clone()));
+        }
     }
 
     /// The first update ends a shard's list and admits clients, so it waits a while for the partitions.
@@ -308,12 +370,13 @@ impl Gateway {
         {
             let is_serving =
                 |it: &Attachment| it.stage == Stage::Ready || now < it.detached_at + UNAVAILABLE_DELAY;
-            let can_store = self.attachments.primary().is_some() || self.presence.allows_set;
+            let can_store = !self.attachments.is_empty()
+                || (self.presence.allows_set && self.partitions.has_node_for(""));
             let is_available = can_store
                 && self.attachments.iter().all(is_serving)
                 && self.partitions.disk_error().is_none();
             self.shards.update(&mut self.routes, !are_all_listed, is_available);
-            if self.attachments.primary().is_some() && !self.presence.alive.is_empty() {
+            if !self.attachments.is_empty() && !self.presence.alive.is_empty() {
                 self.shards.ask_for_returns();
             }
         } else {
@@ -335,8 +398,7 @@ impl Gateway {
             || (self.shards.epoch().is_none()
                 && !self.attachments.has_no_data_plane
                 && !self.presence.is_legacy)
-            || self.joined_at.is_some_and(|at| self.now() < at + LIST_WAIT)
-            || !self.routes.twins.is_empty();
+            || self.joined_at.is_some_and(|at| self.now() < at + LIST_WAIT);
         is_waiting.then(|| self.now() + LOOK_PERIOD)
     }
 }

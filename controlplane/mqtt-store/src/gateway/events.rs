@@ -119,9 +119,16 @@ impl Gateway {
             }
             Event::Listed => self.listed(place),
             Event::Sync(version) => {
-                self.attachments[place].version = Some(version);
-                self.attachments[place].unconfirmed.push_back((version.count, None));
+                if self.attachments.set_synced(place, version) {
+                    self.touched.extend(std::mem::take(&mut self.blocked));
+                }
             }
+            Event::Floor(heir, floor) => {
+                let heir = self.attachments.place(heir)?;
+                self.attachments.set_floor(heir, floor);
+            }
+            Event::Moving(line) => self.await_move(place, line),
+            Event::Moved(line) => self.look_elsewhere(place, line),
             Event::Hand { ticket, realm, group, messages } => {
                 self.hand(place, ticket, (realm, group), messages)
             }
@@ -135,8 +142,11 @@ impl Gateway {
                     });
                 }
             }
-            Event::Taken(source, through) => {
-                self.tell(self.attachments.place(source)?, &Tell::Taken(self.attachments[place].id, through));
+            Event::Taken(source, through, version) => {
+                self.tell(
+                    self.attachments.place(source)?,
+                    &Tell::Taken(self.attachments[place].id, through, version),
+                );
             }
             Event::Sessions(ticket, sessions) => self.task_answered(place, ticket, sessions),
             Event::Removed(ticket) => self.task_answered(place, ticket, Vec::new()),
@@ -152,7 +162,9 @@ impl Gateway {
         let it = &mut self.attachments[place];
         it.is_new = true;
         // The first list has nothing to replace.
-        if it.stage == (Stage::Watching { is_listing: true }) && (it.is_listed || it.list > 1) {
+        if it.stage == (Stage::Watching { is_listing: true })
+            && (it.is_listed || it.floor.is_some() || it.list > 1)
+        {
             self.routes.end_list(place, it.list);
         }
         self.attachments.set_listed(place);
@@ -203,15 +215,10 @@ impl Gateway {
         };
         let member = |outcome: &Handed| match *outcome {
             Handed::Sent => Some(None),
-            Handed::Member(key) => self
-                .routes
-                .places_of(key)
-                .next()
-                .and(self.home(key))
-                .map(|it| Some((key, self.attachments[it].id))),
+            Handed::Member(key) => self.existing_home(key).map(|it| Some((key, self.attachments[it].id))),
         };
         let members: Vec<_> = outcomes.iter().map_while(member).collect();
-        let is_known = self.attachments.iter().all(|it| it.stage == Stage::Ready);
+        let is_known = self.attachments.iter().all(|it| it.stage == Stage::Ready && it.is_listed);
         let is_over = outcomes.is_empty()
             && is_known
             && group.is_some_and(|(realm, it)| !self.routes.has_group(realm, it));

@@ -78,7 +78,7 @@ impl Gateway {
             let mut numbers = Numbers::new();
             for (is_withheld, (key, import)) in first.map(|it| (false, it)).chain(second.map(|it| (true, it)))
             {
-                let home = key.and_then(|key| self.attachments.by_hash(key));
+                let home = key.and_then(|key| self.attachments.by_hash("", key));
                 let places = home.unwrap_or(0)..=home.unwrap_or(Place::MAX);
                 for (&place, stream) in exporting.streams.range_mut(places) {
                     let before = stream.imports.len();

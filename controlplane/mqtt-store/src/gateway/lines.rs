@@ -55,6 +55,8 @@ pub struct Pending {
 
 #[derive(Default)]
 pub struct Route {
+    /// See [`Envelope::id`](crate::command::Envelope::id).
+    pub id: u64,
     pub targets: Places,
     /// The target of each of the deposit's shares.
     pub shares: Vec<Place>,
@@ -168,7 +170,9 @@ impl Gateway {
             let (place, resuming) = match &state.kind {
                 Kind::Unplaced => (None, Resuming::MayHold(state.delivered)),
                 Kind::Common => (None, Resuming::Stays),
-                Kind::Opening(opening) => (opening.place.or(self.home(opening.key)), Resuming::Stays),
+                Kind::Opening(opening) => {
+                    (opening.place.or(self.home(opening.open.realm, opening.key)), Resuming::Stays)
+                }
                 Kind::Session(place, _) => (Some(*place), Resuming::Holds(state.delivered)),
                 Kind::Closing { place, .. } => (Some(*place), Resuming::Stays),
             };

@@ -1,6 +1,7 @@
 //! [`Gateway`]: a node's shards as clients of the partitions.
 
 mod attachments;
+mod bindings;
 mod events;
 mod exporting;
 mod lines;
@@ -15,6 +16,7 @@ mod shards;
 pub use operators::Answer;
 
 use crate::command::Line;
+use crate::event::Tell;
 use crate::state::{Alive, Facts, Partition};
 use crate::values::{Counters, Settings};
 use attachments::Attachments;
@@ -35,6 +37,7 @@ pub struct Gateway {
     joined_at: Option<Instant>,
     facts: Facts,
     attachments: Attachments,
+    bindings: bindings::Bindings,
     routes: routes::Routes,
     shards: shards::Shards,
     lines: BTreeMap<Line, LineState>,
@@ -54,6 +57,8 @@ pub struct Gateway {
     operators: operators::Operators,
     exporting: Option<exporting::Exporting>,
     wants_set: bool,
+    /// See [`Tell::Orphans`].
+    orphans: Vec<(NodeId, u64)>,
     trim_at: Option<Instant>,
     counters: Counters,
 }
@@ -70,6 +75,8 @@ pub struct Presence {
     pub is_stopping: bool,
     pub is_leaving: bool,
     pub is_short_of_room: bool,
+    /// Its roles need none.
+    pub runs_no_data_plane: bool,
     /// The other control planes that are alive.
     pub alive: BTreeSet<NodeId>,
     /// The data planes that this node's reaches, with their epochs.
@@ -90,6 +97,7 @@ impl Gateway {
             presence,
             joined_at: None,
             attachments,
+            bindings: bindings::Bindings::default(),
             routes,
             shards,
             lines,
@@ -104,6 +112,7 @@ impl Gateway {
             operators,
             exporting: None,
             wants_set: false,
+            orphans: Vec::new(),
             trim_at: None,
             counters,
         }
@@ -125,10 +134,15 @@ impl Gateway {
 
     /// Our data plane is the witness for the others.
     fn follow_alive(&mut self) {
-        let Presence { has_joined, alive, reached, .. } = &self.presence;
+        let Presence { has_joined, runs_no_data_plane, ref alive, ref reached, .. } = self.presence;
+        let orphans: Vec<_> = reached.iter().copied().filter(|(node, _)| !alive.contains(node)).collect();
         let control_planes = alive.iter().copied().chain([self.partitions.node()]).collect();
-        let alive = Alive { control_planes, data_planes: reached.clone() };
-        let alive = (*has_joined && self.shards.epoch().is_some()).then_some(alive);
+        let alive = Alive { control_planes, data_planes: (!runs_no_data_plane).then(|| reached.clone()) };
+        let alive = (has_joined && (runs_no_data_plane || self.shards.epoch().is_some())).then_some(alive);
+        if orphans != self.orphans {
+            self.attachments.places().for_each(|place| self.tell(place, &Tell::Orphans(orphans.clone())));
+            self.orphans = orphans;
+        }
         if std::mem::replace(&mut self.facts.alive, alive) != self.facts.alive {
             self.partitions.wake_leaders();
         }
@@ -193,8 +207,12 @@ impl Gateway {
         self.tend_room();
         self.tend_export();
         self.tend_operators();
+        self.tend_bindings();
         let Presence { allows_set, is_legacy, is_stopping, is_leaving, is_short_of_room, .. } = self.presence;
-        let wants_set = self.wants_set || is_legacy || self.exporting.is_some();
+        let wants_set =
+            (self.wants_set || is_legacy || self.exporting.is_some()) && self.attachments.primary().is_none();
+        // A node that neither stores nor has sessions to move holds nobody up.
+        let allows_set = allows_set || !(is_legacy || self.partitions.settings().stores);
         let flags = if is_legacy { LEGACY_FLAG } else { 0 };
         self.partitions.set_intent(Intent {
             wants_set,
@@ -226,6 +244,7 @@ impl Gateway {
             self.patience_deadline(),
             self.openings.earliest(),
             self.trim_at,
+            self.bindings.look_at,
             self.exporting.as_ref().and_then(exporting::Exporting::deadline),
             self.operators.deadline(),
             self.partitions.deadline(),

@@ -17,7 +17,9 @@ pub struct Opening {
     pub key: u64,
     /// The partition that it was sent to.
     pub place: Option<Place>,
-    open: Open,
+    pub open: Open,
+    /// A partition that the session has moved away from.
+    left: Option<Place>,
     since: Instant,
     /// The number of the attachment in which it was sent, while it awaits an answer.
     sent_in: Option<u32>,
@@ -45,7 +47,8 @@ impl Gateway {
                 .for_each(|it| self.attachments.send(&mut self.partitions, it, |_| Command::Common(line)));
         }
         let (key, since) = (client_key(open.realm, &open.client), self.now());
-        let opening = Opening { key, place: None, open, since, sent_in: None, busy: None, wake_at: None };
+        let opening =
+            Opening { key, place: None, open, left: None, since, sent_in: None, busy: None, wake_at: None };
         self.lines.insert(line, LineState::new(Kind::Opening(Box::new(opening)), 0));
         self.try_opening(line);
     }
@@ -93,12 +96,13 @@ impl Gateway {
         let Some(&mut Opening { key, place, since, sent_in, ref open, .. }) = self.opening(line) else {
             return;
         };
-        let is_counted = !open.client.starts_with('\0');
+        let (realm, is_counted) = (open.realm, !open.client.starts_with('\0'));
         self.wants_set = true;
         // With several sets, only the interests say where a session is.
         let is_known = self.attachments.are_all_listed() || !self.attachments.has_several_sets();
         let may_send = self.presence.has_joined && !self.to_resume.contains(&ShardId(line.shard));
-        let home = place.or(self.home(key).filter(|_| is_known));
+        let home = place.or(self.home(realm, key).filter(|_| is_known));
+        let has_no_node = home.is_none() && is_known && !self.ask_for_set(realm);
         match home.map(|place| (place, &self.attachments[place])) {
             Some((_, it)) if it.stage == Stage::Ready && sent_in == Some(it.attachments) => {}
             Some((place, it)) if it.stage == Stage::Ready && may_send => {
@@ -111,6 +115,9 @@ impl Gateway {
             Some((_, it)) if it.is_down => return self.abandon(line, Reason::Minority),
             None if self.is_unable_to_found() => {
                 return self.abandon(line, Reason::Minority);
+            }
+            None if has_no_node => {
+                return self.refuse_for_want_of_nodes(line, realm);
             }
             _ if since + OPENING_TIME_MAX <= now => return self.abandon(line, Reason::Unreachable),
             _ => {}
@@ -130,7 +137,8 @@ impl Gateway {
         let evicts =
             opening.busy.filter(|(_, since)| *since + patience <= now).map(|(generation, _)| generation);
         let is_late = is_guard && (!clean_start || opening.since + GUARD_LATE <= now);
-        let (client, user) = (client.clone(), user.clone());
+        let (client, user, has_looked_elsewhere) =
+            (client.clone(), user.clone(), opening.left == Some(place));
         self.attachments.send(&mut self.partitions, place, |batch| {
             let will = will.as_ref().map(|will| (will.delay_s, batch.payload(&will.body.0)));
             let opening = command::Opening {
@@ -144,6 +152,7 @@ impl Gateway {
                 will,
                 evicts,
                 is_late,
+                has_looked_elsewhere,
             };
             Command::Open(Box::new(opening))
         });
@@ -155,6 +164,25 @@ impl Gateway {
         let since = opening.busy.filter(|(known, _)| *known == generation).map_or(now, |(_, since)| since);
         (opening.busy, opening.sent_in) = (Some((generation, since)), None);
         self.wake_opening(line, Some(now + ((now - since) / 2).max(RETRY_PAUSE_MIN)));
+    }
+
+    /// A move takes about a second, unless one of its partitions is down.
+    pub(super) fn await_move(&mut self, place: Place, line: Line) {
+        let now = self.now();
+        let Some(opening) = self.opening(line).filter(|opening| opening.place == Some(place)) else { return };
+        (opening.sent_in, opening.busy) = (None, None);
+        if opening.since + OPENING_TIME_MAX <= now {
+            return self.abandon(line, Reason::Unreachable);
+        }
+        self.wake_opening(line, Some(now + MOVE_PAUSE));
+    }
+
+    /// The routes have got the end of the session in that partition before this answer.
+    pub(super) fn look_elsewhere(&mut self, place: Place, line: Line) {
+        let now = self.now();
+        let Some(opening) = self.opening(line).filter(|opening| opening.place == Some(place)) else { return };
+        (opening.place, opening.left, opening.sent_in, opening.busy) = (None, Some(place), None, None);
+        self.wake_opening(line, Some(now + RETRY_PAUSE_MIN));
     }
 
     pub(super) fn opened(&mut self, place: Place, line: Line, opened: Box<Opened>, claim: Claim) {
@@ -174,4 +202,5 @@ const PATIENCE: Duration = Duration::from_millis(600);
 const GUARD_PATIENCE: Duration = Duration::from_millis(100);
 /// A shard holds the CONNACK of a clean session only a little longer.
 const GUARD_LATE: Duration = Duration::from_millis(250);
+const MOVE_PAUSE: Duration = Duration::from_millis(200);
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(1);

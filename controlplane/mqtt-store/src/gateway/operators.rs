@@ -1,4 +1,4 @@
-//! Questions and orders of operators, and the merging of sessions that exist twice.
+//! Questions and orders of operators.
 
 use crate::command::Command;
 use crate::event::{Query, Tell};
@@ -18,7 +18,6 @@ pub struct Operators {
     tasks: BTreeMap<u64, Task>,
     ticket_last: u64,
     answers: VecDeque<(u64, Answer)>,
-    absorb_at: Option<Instant>,
 }
 
 struct Task {
@@ -57,7 +56,7 @@ impl Gateway {
         let key = client_key(realm, client);
         self.begin(
             Order::Remove(key),
-            self.routes.places_of(key).chain(self.home(key)).collect(),
+            self.routes.places_of(key).chain(self.home(realm, key)).collect(),
             Some(REMOVE_WAIT),
         )
     }
@@ -142,10 +141,6 @@ impl Gateway {
             let answer = task.map(|task| (ticket, self.finish(task)));
             self.operators.answers.extend(answer);
         }
-        if !self.routes.twins.is_empty() && self.operators.absorb_at.is_none_or(|at| at <= now) {
-            self.operators.absorb_at = Some(now + ABSORB_PERIOD);
-            self.merge_twins();
-        }
     }
 
     /// For a partition without a leader, the own replica says which sessions there are.
@@ -160,18 +155,6 @@ impl Gateway {
         found.dedup_by(|one, other| one.client == other.client);
         found.truncate(query.limit);
         Some(found)
-    }
-
-    /// Nodes that began apart may both have a session of one client. That in the first partition gets both.
-    fn merge_twins(&mut self) {
-        for &key in &self.routes.twins {
-            let Some(heir) = self.home(key).map(|place| self.attachments[place].id) else { continue };
-            for place in self.routes.places_of(key) {
-                if self.attachments[place].id != heir && self.partitions.leads(self.attachments[place].id) {
-                    self.attachments.send(&mut self.partitions, place, |_| Command::Absorb { key, heir });
-                }
-            }
-        }
     }
 
     /// Whether the partitions have carried out all requests of the shards.
@@ -227,4 +210,3 @@ impl Gateway {
 
 const LIST_WAIT: Duration = Duration::from_secs(3);
 const REMOVE_WAIT: Duration = Duration::from_secs(5);
-const ABSORB_PERIOD: Duration = Duration::from_secs(1);

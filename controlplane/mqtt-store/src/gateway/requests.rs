@@ -12,8 +12,10 @@ use crate::gateway::lines::{Kind, LineState, Pending, Route};
 use crate::gateway::routes::Place;
 use crate::state::Partition;
 use crate::values::WhenFull;
+use foldhash::quality::FixedState;
 use model::inbox::{Delivery, Deposit, Down, REQUESTS_MAX, Reason, Request};
 use partitions::{Batch, PartitionId, Partitions};
+use std::hash::BuildHasher;
 
 impl Gateway {
     pub(super) fn request(&mut self, line: Line, number: u64, request: Request) {
@@ -70,11 +72,11 @@ impl Gateway {
         let has_heard = || {
             self.presence.allows_set && self.partitions.are_all_known() && self.partitions.sets().is_empty()
         };
-        self.attachments.are_all_listed() && (self.attachments.primary().is_some() || has_heard())
+        self.attachments.are_all_listed() && (!self.attachments.is_empty() || has_heard())
     }
 
     pub(super) fn is_unable_to_found(&self) -> bool {
-        self.attachments.primary().is_none() && self.presence.has_joined && !self.presence.allows_set
+        self.attachments.is_empty() && self.presence.has_joined && !self.presence.allows_set
     }
 
     pub(super) fn unblock(&mut self) {
@@ -155,8 +157,15 @@ impl Gateway {
         let mut route = Route::default();
         deposit.uri.iter().for_each(|uri| self.routes.matching(deposit.realm, uri, &mut route.targets));
         for share in &deposit.shares {
-            let group = || self.attachments.by_hash(group_key(deposit.realm, &share.group));
-            route.shares.extend(share.member.map_or_else(group, |key| self.home(key)));
+            let key = share.member.unwrap_or_else(|| group_key(deposit.realm, &share.group));
+            // A realm whose tag has no set yet still has its sessions in another.
+            route
+                .shares
+                .extend(self.home(deposit.realm, key).or_else(|| self.attachments.in_each_set(key).next()));
+        }
+        if self.attachments.has_several_sets() {
+            route.id =
+                FixedState::default().hash_one((self.partitions.node(), self.lines_epoch, line, *number));
         }
         route.targets.extend_from_slice(&route.shares);
         route.targets.sort_unstable();
@@ -319,7 +328,17 @@ fn envelope<'a>(deposit: &'a Deposit, route: &Route, (place, kind): (Place, &Kin
         shares.iter().zip(&route.shares).filter(|(_, it)| **it == place).map(|(it, _)| it.clone()).collect();
     let publisher =
         if let Kind::Session(own, claim) = kind { (*own == place).then_some(claim.key) } else { None };
-    Envelope { realm, uri: uri.as_deref(), shares, bequest: None, qos, retain, expires_ms, publisher }
+    Envelope {
+        realm,
+        uri: uri.as_deref(),
+        shares,
+        bequest: None,
+        qos,
+        retain,
+        expires_ms,
+        publisher,
+        id: route.id,
+    }
 }
 
 fn probe(line: Line, number: u64, deposit: &Deposit, route: &Route, target: (Place, &Kind)) -> Tell {

@@ -34,9 +34,8 @@ impl Gateway {
                 self.attachments[*it].stage == Stage::Ready && (at >= first_untold || new.contains(it))
             };
             self.attachments
-                .by_hash(key)
+                .in_each_set(key)
                 .filter(is_due)
-                .into_iter()
                 .for_each(|it| keys.entry(it).or_default().push(key));
         }
         keys.into_iter().for_each(|(place, keys)| self.tell(place, &Tell::Returned(keys)));

@@ -14,9 +14,16 @@ use std::collections::BTreeMap;
 
 impl Partition {
     pub(super) fn open(&mut self, entry: &Entry<'_>, opening: Opening) {
-        let Opening { line, realm, client, user, clean_start, expiry_s, window, will, evicts, is_late } =
-            opening;
+        let Opening {
+            line, realm, client, user, clean_start, expiry_s, window, will, evicts, is_late, ..
+        } = opening;
         let (key, node) = (client_key(realm, &client), entry.origin);
+        match self.sessions.get(&key) {
+            Some(it) if it.is_moving() => return self.core.effects.emit(node, &Event::Moving(line)),
+            Some(it) if it.is_stub() && opening.has_looked_elsewhere => self.end(key, Reason::Asked),
+            Some(it) if it.is_stub() => return self.core.effects.emit(node, &Event::Moved(line)),
+            _ => {}
+        }
         if let Some(session) = self.sessions.get_mut(&key)
             && let Some(holder) = &mut session.holder
         {
@@ -55,8 +62,7 @@ impl Partition {
         let mut holder = Holder::new((node, line), entry.index, window, core.now_ms);
         (holder.was_present, holder.uses_outbox) =
             (is_present, core.outbox.has_through(session.forwarded_last));
-        (session.holder, session.heir, session.expiry_s) =
-            (Some(holder), None, expiry_s.min(core.limits.expiry_max_s));
+        (session.holder, session.expiry_s) = (Some(holder), expiry_s.min(core.limits.expiry_max_s));
         // This also cancels a will that waits for its delay [MQTT-3.1.3-9].
         session.set_will(core, will.map(|(delay_s, payload)| (delay_s, entry.span(payload))));
         core.holders.insert((node, line), key);
@@ -72,7 +78,7 @@ impl Partition {
     }
 
     /// The number of changes of the interests, with those of the present command.
-    fn changes(&self) -> u64 {
+    pub(super) fn changes(&self) -> u64 {
         self.core.version.count + self.core.index.news.len() as u64
     }
 

@@ -21,6 +21,11 @@ pub struct Core {
     pub limits: Limits,
     pub version: Version,
     pub outbox: Outbox,
+    /// The versions from which partitions of other sets have the interests that moved there from here.
+    pub floors: BTreeMap<PartitionId, Version>,
+    /// The keys of the sessions that are leaving.
+    #[serde(skip)]
+    pub leaving: BTreeSet<u64>,
     #[serde(skip)]
     pub index: Index,
     #[serde(skip)]
@@ -50,7 +55,21 @@ impl Core {
             are_tables_full: false,
         };
         let (version, outbox, index, usage, timers, holders, effects) = Default::default();
-        Self { id, now_ms: 0, limits, version, outbox, index, usage, timers, holders, effects }
+        let (floors, leaving) = Default::default();
+        Self {
+            id,
+            now_ms: 0,
+            limits,
+            version,
+            outbox,
+            floors,
+            leaving,
+            index,
+            usage,
+            timers,
+            holders,
+            effects,
+        }
     }
 
     /// The end of a message's time in a queue.
@@ -84,5 +103,15 @@ impl Core {
 /// Still without receivers.
 pub fn envelope_of(realm: RealmId, &Options { qos, retain, expires_ms, .. }: &Options) -> Envelope<String> {
     let expires_ms = Some(expires_ms);
-    Envelope { realm, uri: None, shares: Vec::new(), bequest: None, qos, retain, expires_ms, publisher: None }
+    Envelope {
+        realm,
+        uri: None,
+        shares: Vec::new(),
+        bequest: None,
+        qos,
+        retain,
+        expires_ms,
+        publisher: None,
+        id: 0,
+    }
 }

@@ -1,6 +1,6 @@
 //! Puts publications into the queues of their receivers, each once and in the order of its publisher.
 
-use crate::command::{Bequest, Envelope, Line, Options, Policy, Room, Sender, group_key, group_name};
+use crate::command::{Bequest, Envelope, Line, Options, Part, Policy, Room, Sender, group_key, group_name};
 use crate::event::Event;
 use crate::state::Partition;
 use crate::state::connections::NO_ROOM;
@@ -93,7 +93,14 @@ impl Partition {
         }
         self.find_receivers(envelope);
         let work = self.receivers.len();
-        self.enqueue_found(envelope, span);
+        match envelope.bequest.as_deref() {
+            None => self.enqueue_found(envelope, span),
+            Some(Bequest { key, part: Part::Published }) => {
+                self.receivers.retain(|(receiver, _)| receiver == key);
+                self.enqueue_found(envelope, span);
+            }
+            Some(bequest) => self.inherit(envelope.realm, bequest, span, self.options_of(envelope)),
+        }
         work
     }
 
@@ -144,11 +151,16 @@ impl Partition {
         false
     }
 
-    fn enqueue_found<S>(&mut self, envelope: &Envelope<S>, span: Span) {
+    fn enqueue_found(&mut self, envelope: &Envelope<impl Borrow<str>>, span: Span) {
         let is_shared = self.receivers.len() + envelope.shares.len() > 1;
         for (key, options) in self.receivers.drain(..) {
             if let Some(session) = self.sessions.get_mut(&key) {
-                session.push(&mut self.core, Item::new(span, options, None, is_shared));
+                let item = Item::new(span, options, None, is_shared);
+                if session.arrival.is_none() && session.departure.is_none() {
+                    session.push(&mut self.core, item);
+                } else {
+                    session.push_in_transit(&mut self.core, envelope, item);
+                }
             }
         }
         for Share { group, member } in &envelope.shares {
@@ -157,9 +169,6 @@ impl Partition {
                 Some(key) => self.give_to_member(*key, (envelope.realm, group), item),
                 None => self.give_to_group(envelope.realm, group, item),
             }
-        }
-        if let Some(bequest) = &envelope.bequest {
-            self.inherit(bequest, span, self.options_of(envelope));
         }
     }
 
@@ -199,24 +208,6 @@ impl Partition {
             .zip([item])
             .for_each(|(it, item)| it.push(&mut self.core, item));
         self.review(key, Reason::Asked);
-    }
-
-    fn inherit(&mut self, bequest: &Bequest, span: Span, options: Options) {
-        let (Bequest::Filters(key, _) | Bequest::Message(key, _)) = bequest;
-        match (self.sessions.get_mut(key), bequest) {
-            (Some(session), Bequest::Filters(_, filters)) => {
-                for filter in filters {
-                    if session.filter(&filter.text).is_err() {
-                        session.set_filter(&mut self.core, filter.clone());
-                    }
-                }
-            }
-            (Some(session), Bequest::Message(_, identifiers)) => {
-                let options = Options { identifiers: identifiers.clone(), ..options };
-                session.push(&mut self.core, Item::new(span, options, None, false));
-            }
-            (None, _) => self.core.effects.count(|it| &mut it.dropped_ended, (span.bytes > 0).into()),
-        }
     }
 
     /// Takes the outcomes for the first messages of a group's queue.

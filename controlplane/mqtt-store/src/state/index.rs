@@ -51,6 +51,16 @@ impl Index {
                 self.count(Interest::Filter { realm, policy: *policy, pattern, group }, is_added);
             }
         }
+        self.replace_silently((realm, key), old, new);
+    }
+
+    /// As [`Self::replace`], for a session whose filters are no interests.
+    pub fn replace_silently(
+        &mut self,
+        (realm, key): (RealmId, u64),
+        old: Option<&Filter>,
+        new: Option<&Filter>,
+    ) {
         self.table_bytes = self.table_bytes + new.map_or(0, weight) - old.map_or(0, weight);
         let place = |filter: &Filter| (key, FixedState::default().hash_one(&filter.text));
         if let Some((old, patterns)) = old.zip(self.patterns.get_mut(&realm))

@@ -1,14 +1,13 @@
 //! The beginning and the end of sessions: expiry, wills, removal, and making room.
 
-use crate::command::{Bequest, Envelope, Options};
+use crate::command::{Options, Part};
 use crate::state::Partition;
-use crate::state::core::{Core, envelope_of};
+use crate::state::core::Core;
+use crate::state::index::Index;
 use crate::state::queue::Item;
 use crate::state::session::Session;
 use base::ids::RealmId;
-use model::inbox::{Interest, PACKET_ID_MAX, Reason};
-use partitions::PartitionId;
-use partitions::log::Span;
+use model::inbox::{Interest, Reason};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
@@ -16,11 +15,13 @@ impl Partition {
     /// Enters a session in the indexes. Its messages count in the usage already.
     pub(super) fn insert(&mut self, session: Box<Session>) {
         let (core, owner) = (&mut self.core, (session.realm, session.key));
-        session.filters.iter().for_each(|filter| core.index.replace(owner, None, Some(filter)));
+        let replace = if session.is_stub() { Index::replace_silently } else { Index::replace };
+        session.filters.iter().for_each(|filter| replace(&mut core.index, owner, None, Some(filter)));
+        core.leaving.extend((session.departure.is_some() && !session.is_stub()).then_some(session.key));
         core.index.table_bytes += weight(&session) + session.will.map_or(0, |(_, span)| span.bytes.into());
         core.timers.extend(session.timer_ms.map(|due| (due, session.key)));
         core.holders.extend(session.holder.iter().map(|it| ((it.node, it.line), session.key)));
-        if session.is_of_client() {
+        if session.is_of_client() && !session.is_stub() {
             core.index.count(Interest::Client(session.key), true);
             self.names.insert((session.realm, session.name.clone()));
         }
@@ -36,19 +37,19 @@ impl Partition {
         let core = &mut self.core;
         session.dismiss(core, reason);
         publish_will(&mut session, core);
+        session.end_arrival(core);
         for sent in std::mem::take(&mut session.to_repeat) {
             core.usage.remove(&sent.item);
             core.effects.count(|it| &mut it.dropped_ended, u64::from(!sent.is_received));
         }
         std::iter::from_fn(|| session.queue.pop()).for_each(|item| core.give_back(session.realm, item, true));
-        session
-            .filters
-            .iter()
-            .for_each(|filter| core.index.replace((session.realm, key), Some(filter), None));
+        let replace = if session.is_stub() { Index::replace_silently } else { Index::replace };
+        session.filters.iter().for_each(|it| replace(&mut core.index, (session.realm, key), Some(it), None));
+        core.leaving.remove(&key);
         core.index.table_bytes -= weight(&session);
         session.timer_ms.into_iter().for_each(|due| _ = core.timers.remove(&(due, key)));
         core.effects.groups.remove(&key);
-        if session.is_of_client() {
+        if session.is_of_client() && !session.is_stub() {
             core.index.count(Interest::Client(key), false);
             self.names.remove(&(session.realm, session.name));
         }
@@ -56,7 +57,11 @@ impl Partition {
 
     /// Ends a session without its will.
     pub(super) fn remove(&mut self, key: u64) {
-        self.sessions.get_mut(&key).into_iter().for_each(|session| session.set_will(&mut self.core, None));
+        let Some(session) = self.sessions.get_mut(&key) else { return };
+        session.set_will(&mut self.core, None);
+        if !session.is_stub() {
+            session.tell_heir(&mut self.core, Part::Removed);
+        }
         self.end(key, Reason::Removed);
     }
 
@@ -83,14 +88,12 @@ impl Partition {
         let Some(session) = self.sessions.get_mut(&key) else { return };
         let (core, is_empty) = (&mut self.core, session.queue.front().is_none());
         let is_due = |time: Option<u64>, now_ms| time.is_some_and(|time| time <= now_ms);
+        if is_due(session.arrival.as_ref().map(|arrival| arrival.until_ms), core.now_ms) {
+            session.note_silence(core);
+        }
         let is_expired = is_due(session.expires_ms(), core.now_ms);
-        if is_expired
-            && session.heir.is_some()
-            && (!is_empty || core.outbox.has_through(session.forwarded_last))
-        {
-            session.left_ms = core.now_ms;
-        } else if is_expired || (is_empty && session.group().is_some()) {
-            let counts = is_expired && session.expiry_s > 0 && session.heir.is_none();
+        if is_expired || (is_empty && session.group().is_some()) {
+            let counts = is_expired && session.expiry_s > 0 && !session.is_stub();
             core.effects.count(|it| &mut it.sessions_expired, counts.into());
             return self.end(key, reason);
         } else if is_due(session.will_ms(), core.now_ms) {
@@ -157,37 +160,6 @@ impl Partition {
             }
         }
     }
-
-    /// The session keeps its filters for a while, until the nodes know them from the heir.
-    pub(super) fn absorb(&mut self, key: u64, heir: PartitionId) {
-        let Some(session) =
-            self.sessions.get_mut(&key).filter(|it| it.heir.is_none() && heir != self.core.id)
-        else {
-            return;
-        };
-        let core = &mut self.core;
-        session.dismiss(core, Reason::Interrupted);
-        session.set_will(core, None);
-        (session.heir, session.left_ms, session.expiry_s) = (Some(heir), core.now_ms, ABSORBING_S);
-        let options = Options { expires_ms: core.capped(None), ..Options::default() };
-        let bequest = Some(Box::new(Bequest::Filters(key, session.filters.clone())));
-        let envelope = Envelope { bequest, ..envelope_of(session.realm, &options) };
-        let item = Item::new(Span::default(), options, None, false);
-        core.usage.add(&item);
-        core.forward(heir, envelope, item);
-        session.forwarded_last = core.outbox.sequence_last;
-        session.flight = Default::default();
-        for sent in std::mem::take(&mut session.to_repeat) {
-            // The others are packets that a shard has sent, or have reached the client.
-            if sent.packet <= PACKET_ID_MAX && !sent.is_received {
-                session.bequeath(core, heir, sent.item);
-            } else {
-                core.usage.remove(&sent.item);
-            }
-        }
-        session.deliver(core);
-        session.schedule(core);
-    }
 }
 
 fn publish_will(session: &mut Session, core: &mut Core) {
@@ -208,4 +180,3 @@ const SESSION_BYTES: u64 = 512;
 pub const SESSION_WORK: usize = 20;
 const TICK_WORK_MAX: usize = 20_000;
 const SWEEP_PERIOD_MS: u64 = 600_000;
-const ABSORBING_S: u32 = 5;

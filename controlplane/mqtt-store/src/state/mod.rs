@@ -8,6 +8,7 @@ mod index;
 mod leading;
 mod lifecycle;
 mod migration;
+mod moves;
 mod outbox;
 mod queue;
 mod session;
@@ -16,7 +17,7 @@ mod view;
 pub use leading::{Alive, Facts};
 
 use crate::command::{Command, Line, Options, Step, Upkeep};
-use crate::event::Event;
+use crate::event::{Event, Version};
 use crate::state::core::Core;
 use crate::state::leading::Leading;
 use crate::state::queue::Item;
@@ -120,6 +121,7 @@ impl Machine for Partition {
             .collect::<Vec<_>>()
             .into_iter()
             .for_each(|it| _ = self.end_data_plane(it));
+        self.cancel_moves();
         self.publish_news();
     }
 
@@ -171,7 +173,8 @@ impl Partition {
             Command::Offer { source, sequence, envelope, payload, is_last } => {
                 let work = self.take_offer((source, sequence), &envelope, entry.span(payload));
                 if is_last {
-                    self.core.effects.emit(origin, &Event::Taken(source, self.taken[&source]));
+                    let version = Version { count: self.changes(), ..self.core.version };
+                    self.core.effects.emit(origin, &Event::Taken(source, self.taken[&source], version));
                 }
                 return work;
             }
@@ -189,7 +192,7 @@ impl Partition {
                 self.core.effects.emit(origin, &Event::Trimmed);
                 return self.sessions.len();
             }
-            Command::Absorb { key, heir } => self.absorb(key, heir),
+            Command::Move { key, heir } => return self.advance_move(key, heir),
             Command::Import(import) => self.import(origin, import.map(|payload| entry.span(payload))),
             Command::Upkeep(upkeep) => return self.keep_up(entry, upkeep),
         }
@@ -202,7 +205,8 @@ impl Partition {
             Upkeep::Tick => return self.tick(),
             Upkeep::Configure(limits) => core.limits = limits,
             Upkeep::NodeGone(node) => return self.end_data_plane(node),
-            Upkeep::Forwarded(target, through) => {
+            Upkeep::Forwarded(target, through, version) => {
+                core.floors.extend((target.set() != core.id.set()).then_some((target, version)));
                 core.outbox.remove_through(&mut core.usage, (core.id, target), through)
             }
             Upkeep::WillsDone(places) => core.outbox.remove_wills(&mut core.usage, places),

@@ -6,14 +6,14 @@
 //! ```
 //! Every replica gives out the same packet ids. So a message can be sent as soon as it is committed.
 
-use crate::command::{Bequest, Envelope, GROUP_PREFIX, Line, Policy, Room, Sender};
+use crate::command::{GROUP_PREFIX, Line, Policy, Room, Sender};
 use crate::event::{Claim, Event};
-use crate::state::core::{Core, envelope_of};
+use crate::state::core::Core;
 use crate::state::index::weight;
+use crate::state::moves::{Arrival, Departure};
 use crate::state::queue::{Fill, Item, PAGE_MESSAGES_MIN, Queue};
 use base::ids::{NodeId, RealmId};
 use model::inbox::{Filter, PACKET_ID_MAX, Reason};
-use partitions::PartitionId;
 use partitions::log::Span;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, VecDeque};
@@ -42,8 +42,8 @@ pub struct Session {
     pub packets_given: u64,
     /// The outbox's sequence of its last publication there.
     pub forwarded_last: u64,
-    /// The partition whose session with this key absorbs this one.
-    pub heir: Option<PartitionId>,
+    pub departure: Option<Box<Departure>>,
+    pub arrival: Option<Box<Arrival>>,
     pub timer_ms: Option<u64>,
 }
 
@@ -137,7 +137,7 @@ impl Holder {
 
 impl Session {
     pub fn new(key: u64, realm: RealmId, name: String, user: String) -> Box<Self> {
-        let (filters, queue, to_repeat, flight, holder, held, will, heir, timer_ms) = Default::default();
+        let (filters, queue, to_repeat, flight, holder, held, will, timer_ms) = Default::default();
         let (expiry_s, left_ms, dropped, packets_given, forwarded_last) = Default::default();
         Box::new(Self {
             key,
@@ -156,7 +156,8 @@ impl Session {
             dropped,
             packets_given,
             forwarded_last,
-            heir,
+            departure: None,
+            arrival: None,
             timer_ms,
         })
     }
@@ -182,7 +183,8 @@ impl Session {
     }
 
     pub fn items(&self) -> impl Iterator<Item = &Item> {
-        self.sent().map(|sent| &sent.item).chain(self.queue.items())
+        let early = self.arrival.iter().flat_map(|arrival| arrival.items());
+        self.sent().map(|sent| &sent.item).chain(self.queue.items()).chain(early)
     }
 
     pub fn claim(&self, core: &Core) -> Option<Claim> {
@@ -343,16 +345,9 @@ impl Session {
             }
         }
         self.wake(core);
-        while let Some((heir, item)) = self.heir.and_then(|heir| Some((heir, self.pop(core)?))) {
-            self.bequeath(core, heir, item);
+        if self.departure.is_some() {
+            self.bequeath_queue(core);
         }
-    }
-
-    pub fn bequeath(&self, core: &mut Core, heir: PartitionId, item: Item) {
-        let options = item.options();
-        let envelope = envelope_of(self.realm, &options);
-        let bequest = Some(Box::new(Bequest::Message(self.key, options.identifiers)));
-        core.forward(heir, Envelope { bequest, ..envelope }, item);
     }
 
     fn wake(&mut self, core: &mut Core) {
@@ -449,7 +444,7 @@ impl Session {
 
     /// The end of the session, unless it is connected.
     pub fn expires_ms(&self) -> Option<u64> {
-        self.after_leaving(self.expiry_s).filter(|_| self.group().is_none())
+        self.after_leaving(self.expiry_s).filter(|_| self.group().is_none() && !self.is_moving())
     }
 
     fn after_leaving(&self, seconds: u32) -> Option<u64> {
@@ -474,7 +469,8 @@ impl Session {
     /// most.
     pub fn schedule(&mut self, core: &mut Core) {
         let sweep = self.queue.expires_ms().map(|due| due.max(core.now_ms + SWEEP_PAUSE_MS));
-        let due = [self.expires_ms(), self.will_ms(), sweep].into_iter().flatten().min();
+        let arrival = self.arrival.as_ref().map(|arrival| arrival.until_ms);
+        let due = [self.expires_ms(), self.will_ms(), sweep, arrival].into_iter().flatten().min();
         if let Some(due) = due.filter(|due| self.timer_ms.is_none_or(|set| *due < set)) {
             self.timer_ms.replace(due).into_iter().for_each(|set| _ = core.timers.remove(&(set, self.key)));
             core.timers.insert((due, self.key));

@@ -4,7 +4,7 @@ use crate::event::Query;
 use crate::state::Partition;
 use crate::state::session::Session;
 use crate::values::{Counters, Listed, Queue, Status};
-use base::ids::NodeId;
+use base::ids::{NodeId, RealmId};
 use model::inbox::{Interest, client_key};
 use partitions::PartitionId;
 
@@ -39,6 +39,26 @@ impl Partition {
         fills.filter(|fill| fill.messages > 1).map(|fill| fill.weight())
     }
 
+    /// The sessions that are leaving, each with its target.
+    pub(crate) fn leaving(&self) -> impl Iterator<Item = (u64, PartitionId)> {
+        self.core
+            .leaving
+            .iter()
+            .filter_map(|key| Some((*key, self.sessions.get(key)?.departure.as_ref()?.heir)))
+    }
+
+    /// The first realm from `from` on that has a client's session here.
+    pub(crate) fn next_realm(&self, from: RealmId) -> Option<RealmId> {
+        self.names.range((from, String::new())..).next().map(|(realm, _)| *realm)
+    }
+
+    /// The keys of a realm's sessions that could leave now, each with its number of messages.
+    pub(crate) fn movable(&self, realm: RealmId) -> impl Iterator<Item = (u64, usize)> {
+        let names = self.names.range((realm, String::new())..).take_while(move |(it, _)| *it == realm);
+        let sessions = names.filter_map(move |(_, name)| self.sessions.get(&client_key(realm, name)));
+        sessions.filter(|it| !it.is_moving()).map(|session| (session.key, session.fill().messages))
+    }
+
     pub(crate) fn take_counters(&mut self) -> Counters {
         std::mem::take(&mut self.core.effects.counters)
     }
@@ -48,11 +68,7 @@ impl Partition {
         let names = self.names.range((*realm, from.max(prefix).clone())..);
         let names = names.take_while(|(its_realm, name)| its_realm == realm && name.starts_with(prefix));
         let sessions = names.filter_map(|(_, name)| self.sessions.get(&client_key(*realm, name)));
-        sessions
-            .filter(|session| session.heir.is_none())
-            .take(*limit)
-            .map(|session| listed(node, session))
-            .collect()
+        sessions.take(*limit).map(|session| listed(node, session)).collect()
     }
 
     /// Adds the figures of a leader. Takes time in proportion to the sessions.

@@ -1,6 +1,7 @@
 //! Nodes and links. Everything in transit is delayed at random, and lost with its process or link.
 
 use crate::node::{Node, Process};
+use crate::script::REALM;
 use base::ids::NodeId;
 use fastrand::Rng;
 use model::inbox::{Open, Request};
@@ -120,6 +121,41 @@ impl Cluster {
             self.tell(at, |process| process.gateway.partitions().set_members(others.collect()));
             self.tell_legacy(at, |inbox, now| inbox.members(now, &members));
         }
+    }
+
+    /// The node hears that the realm is bound to this tag.
+    pub fn bind(&mut self, at: usize, tag: &str) {
+        self.nodes[at].binding = tag.into();
+        self.tell(at, |process| process.gateway.set_bindings(vec![(REALM, tag.into())]));
+    }
+
+    pub fn bind_all(&mut self, tag: &str) {
+        (0..self.nodes.len()).for_each(|at| self.bind(at, tag));
+    }
+
+    pub fn set_tags(&mut self, at: usize, tags: &[&str]) {
+        let tags: Vec<_> = tags.iter().map(|tag| tag.to_string()).collect();
+        self.nodes[at].tags.clone_from(&tags);
+        self.tell(at, |process| {
+            let partitions = process.gateway.partitions();
+            partitions.configure(partitions::Settings { tags, ..partitions.settings().clone() });
+        });
+    }
+
+    /// The tags of the sets that have the sessions of clients.
+    pub fn tags_with_sessions(&mut self) -> BTreeSet<String> {
+        let mut tags = BTreeSet::new();
+        for partitions in self.processes().map(|process| &*process.gateway.partitions()) {
+            let has_any = |id: &_| partitions.machine(*id).is_some_and(|it| it.session_count() > 0);
+            tags.extend(
+                partitions
+                    .partition_ids()
+                    .into_iter()
+                    .filter(has_any)
+                    .map(|id| partitions.tag_of(id).to_owned()),
+            );
+        }
+        tags
     }
 
     pub fn kill_control_plane(&mut self, at: usize) {
@@ -330,7 +366,7 @@ impl Cluster {
                 process.legacy.as_ref().and_then(Inbox::deadline).is_some_and(|due| due <= now);
             if !(std::mem::take(&mut process.has_input)
                 || is_legacy_due
-                || process.gateway.deadline().is_some_and(|due| due <= instant))
+                || process.wake_at.is_some_and(|due| due <= instant))
             {
                 break;
             }
@@ -342,8 +378,9 @@ impl Cluster {
         let (now, node) = (self.now, &self.nodes[at]);
         let Some(process) = &node.process else { return };
         let others = self.nodes.iter().enumerate().filter(|(other, it)| *other != at && !it.is_outside);
-        let reached =
-            others.clone().filter(|(other, it)| it.is_data_plane_up && !self.cuts.contains(&(at, *other)));
+        let reached = others.clone().filter(|(other, it)| {
+            node.runs_data_plane && it.is_data_plane_up && !self.cuts.contains(&(at, *other))
+        });
         let is_away =
             |it: NodeId| others.clone().any(|(_, other)| other.id == it) && !process.linked.contains(&it);
         let is_held_up = self.nodes.iter().any(|it| it.is_old)
@@ -355,6 +392,7 @@ impl Cluster {
                 && !is_held_up
                 && (process.has_met_another || node.is_apart || others.count() == 0),
             is_legacy: process.legacy.is_some(),
+            runs_no_data_plane: !node.runs_data_plane,
             alive: process.linked.clone(),
             reached: reached.map(|(_, it)| (it.id, it.shard.epoch)).collect(),
             ..process.presence.clone()
@@ -388,6 +426,7 @@ impl Cluster {
             log.state().skips_flushes = self.acknowledges_early;
             assert!(process.flush.replace(flush).is_none(), "one flush is out at a time");
         }
+        process.wake_at = process.gateway.deadline();
         let Some(legacy) = &mut process.legacy else { return };
         legacy.timeout(self.now);
         process.write = process.write.take().or_else(|| legacy.poll_write());

@@ -31,6 +31,24 @@ fn five_nodes_that_leave_and_join_keep_their_promises() {
 }
 
 #[test]
+fn sessions_that_move_between_sets_keep_their_promises() {
+    hunt_among(0..2, |seed| World::new(tagged(seed)).rebind());
+}
+
+#[test]
+fn rules_that_change_during_faults_lose_nothing() {
+    hunt_among(0..2, |seed| World::new(tagged(seed)).rebind_during_faults());
+}
+
+/// The last node stores nothing.
+fn tagged(seed: u64) -> Cluster {
+    Cluster::prepared(seed, 4, settings(1), |cluster| {
+        (cluster.partition_settings.count, cluster.nodes[3].stores) = (2, false);
+        (0..4).for_each(|at| cluster.set_tags(at, &TAGS[1 + at % 2..]));
+    })
+}
+
+#[test]
 fn a_replica_whose_repair_does_not_come_is_fetched_anew() {
     for (seed, nodes) in [(727, 3), (646, 5)] {
         World::new(Cluster::new(seed, nodes, settings(1))).play();
@@ -80,17 +98,22 @@ impl Cluster {
 }
 
 fn hunt(play: impl Fn(u64) + std::panic::RefUnwindSafe) {
+    hunt_among(0..8, play);
+}
+
+fn hunt_among(usual: std::ops::Range<u64>, play: impl Fn(u64) + std::panic::RefUnwindSafe) {
     let named = std::env::var("SEEDS").ok().map(|range| {
         let (from, to) = range.split_once("..").expect("from..to");
         from.parse().expect("a number")..to.parse().expect("a number")
     });
     let fails = |seed: &u64| catch_unwind(|| play(*seed)).is_err();
     let failed: Vec<u64> =
-        named.unwrap_or(0..8).filter(fails).inspect(|seed| println!("seed {seed} fails")).collect();
+        named.unwrap_or(usual).filter(fails).inspect(|seed| println!("seed {seed} fails")).collect();
     assert!(failed.is_empty(), "failed seeds: {failed:?}");
 }
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
+const TAGS: [&str; 3] = ["", "x", "y"];
 const DAY_MS: i64 = 86_400_000;
 
 struct World {
@@ -119,6 +142,55 @@ impl World {
             self.suffer(14, Self::fault);
         }
         self.check();
+    }
+
+    /// The nodes hear of each change one by one.
+    fn rebind(mut self) {
+        for tag in ["x", "y", ""] {
+            for at in 0..self.cluster.nodes.len() {
+                self.cluster.bind(at, tag);
+                let span = self.cluster.rng.u64(..300);
+                self.run(span, true);
+            }
+            self.await_sessions_in(tag);
+        }
+        self.check();
+    }
+
+    fn rebind_during_faults(mut self) {
+        self.clients.iter_mut().for_each(|client| client.is_lenient = true);
+        self.suffer(24, Self::fault_or_change);
+        let tag = TAGS[self.cluster.rng.usize(..TAGS.len())];
+        self.cluster.heal();
+        self.cluster.set_tags(0, &TAGS[1..]);
+        self.cluster.bind_all(tag);
+        self.await_sessions_in(tag);
+        self.check();
+    }
+
+    fn await_sessions_in(&mut self, tag: &str) {
+        let have_moved = (0..240).any(|_| {
+            self.run(500, true);
+            self.cluster.tags_with_sessions().into_iter().eq([tag])
+        });
+        assert!(have_moved, "the sessions move to {tag:?}: {:#?}", self.views());
+    }
+
+    fn fault_or_change(&mut self) {
+        let ([at, _], cluster) = (self.pick(), &mut self.cluster);
+        let choice = cluster.rng.usize(..TAGS.len());
+        match cluster.pick_fault(50..62, (at, choice)) - 50 {
+            0..3 => cluster.bind_all(TAGS[choice]),
+            3 => cluster.bind(at, TAGS[choice]),
+            4 => cluster.set_tags(at, &TAGS[1 + choice..]),
+            5 if at > 0 => {
+                cluster.kill(at);
+                cluster.nodes[at].stores ^= true;
+                cluster.start(at);
+            }
+            6 => cluster.heal(),
+            _ => self.fault(),
+        }
     }
 
     fn upgrade(mut self) {
@@ -268,7 +340,8 @@ impl World {
             self.run(1_000, false);
             self.cluster.sum(|status| status.bytes) == 0 && self.clients.iter().all(is_done)
         });
-        assert!(comes_to_rest, "all is delivered: {:#?}", self.views());
+        let open: Vec<_> = self.clients.iter().map(|it| (it.unfinished.len(), it.unreleased.len())).collect();
+        assert!(comes_to_rest, "all is delivered: {open:?} {:#?}", self.views());
         let acknowledged: BTreeSet<_> = self.clients.iter().flat_map(|it| it.acknowledged.clone()).collect();
         assert!(acknowledged.len() > 5, "the cluster has served");
         let mut shared = BTreeSet::new();
@@ -276,7 +349,7 @@ impl World {
             assert_eq!(acknowledged.difference(&client.received).next(), None, "lost for {}", client.name);
             for message in &client.from_group {
                 assert!(
-                    shared.insert(message.clone()) || message.1 % 2 == 1,
+                    shared.insert(message.clone()) || message.1 % 2 == 1 || client.is_lenient,
                     "the group got {message:?} twice"
                 );
             }

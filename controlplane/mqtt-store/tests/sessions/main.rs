@@ -9,6 +9,8 @@ mod format;
 mod legacy;
 mod node;
 mod placement;
+mod roles;
 mod rules;
+mod scale;
 mod script;
 mod shard;

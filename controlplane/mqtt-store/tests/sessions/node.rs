@@ -1,5 +1,6 @@
 //! One node: its disks, its shard, and its control plane, which does here what the real driver does.
 
+use crate::script::REALM;
 use crate::shard::Shard;
 use base::ids::{NodeId, ShardId};
 use model::inbox::Up;
@@ -31,6 +32,12 @@ pub struct Node {
     pub is_apart: bool,
     /// It has left the cluster, or has not joined yet.
     pub is_outside: bool,
+    /// It has the storage role.
+    pub stores: bool,
+    pub runs_data_plane: bool,
+    pub tags: Vec<String>,
+    /// The tag that the realm is bound to, as far as this node knows.
+    pub binding: String,
 }
 
 pub struct Process {
@@ -41,6 +48,8 @@ pub struct Process {
     pub has_met_another: bool,
     pub joins_ms: u64,
     pub has_input: bool,
+    /// The gateway's deadline after its last turn, until which the real driver sleeps.
+    pub wake_at: Option<Instant>,
     pub flush: Option<Flush>,
     pub write: Option<Write>,
 }
@@ -65,6 +74,10 @@ impl Node {
             is_frozen,
             is_apart,
             is_outside,
+            stores: true,
+            runs_data_plane: true,
+            tags: Vec::new(),
+            binding: String::new(),
         }
     }
 
@@ -80,11 +93,13 @@ impl Node {
         seed: u64,
     ) {
         let (time, disk) = ((now, self.wall_ms(now_ms)), (Box::new(self.log.clone()) as _, SEGMENT_BYTES));
-        let Ok(partitions) = Partitions::open(time, (self.id, now_ms), settings.1.clone(), disk, seed) else {
+        let own = partitions::Settings { stores: self.stores, tags: self.tags.clone(), ..settings.1.clone() };
+        let Ok(partitions) = Partitions::open(time, (self.id, now_ms), own, disk, seed) else {
             return;
         };
         let mut gateway = Gateway::new(partitions, settings.0.clone());
         gateway.set_uplink(true);
+        gateway.set_bindings(vec![(REALM, self.binding.clone())]);
         if self.is_old {
             self.file.get_or_insert_default();
         }
@@ -100,11 +115,14 @@ impl Node {
             has_met_another,
             joins_ms,
             has_input: true,
+            wake_at: None,
             flush,
             write,
         });
-        self.is_data_plane_up = true;
-        self.shard.hello();
+        self.is_data_plane_up = self.runs_data_plane;
+        if self.runs_data_plane {
+            self.shard.hello();
+        }
     }
 
     pub fn migrate(&mut self, now_ms: u64, members: &[NodeId]) {

@@ -235,7 +235,9 @@ fn a_damaged_message_is_repaired_from_another_replica() {
     cluster.change_presence(2, |presence| presence.is_stopping = true);
     cluster.run(1_000);
     assert_eq!(cluster.collect(0, "a"), ["1", &text]);
-    assert!((0..2).any(|at| cluster.process(at).gateway.partitions().counters().repaired > 0));
+    // A replica that finds the damage at its start may be fetched anew instead.
+    let counters = [0, 1].map(|at| cluster.process(at).gateway.partitions().counters());
+    assert!(counters.iter().any(|it| it.damaged > 0 && it.repaired + it.fetched_bytes > 0));
 }
 
 #[test]

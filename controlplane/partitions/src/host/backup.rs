@@ -3,12 +3,13 @@
 //! ```text
 //! key: partition u64 │ 0 u8               value: checksum u32 │ last entry │ state
 //! key: partition u64 │ 1 u8 │ span        value: the payload
+//! key: partition u64 │ 2 u8               value: checksum u32 │ the tag of its set, if that has one
 //! ```
 //! The states are of one moment. A restore makes a new set of them, so that it cannot overrule a live
 //! cluster.
 
 use crate::context::SharedLog;
-use crate::host::Partitions;
+use crate::host::{Partitions, Sets, write_node_record};
 use crate::ids::{PartitionId, SetId};
 use crate::log::{Disk, EntryId, Log, SEGMENT_BYTES, Span};
 use crate::machine::Machine;
@@ -42,6 +43,10 @@ impl<M: Machine> Partitions<M> {
             let checksum = crc32fast::hash(&value[4..]);
             value[..4].copy_from_slice(&checksum.to_le_bytes());
             states.push(([&id.0.to_be_bytes()[..], &[0]].concat(), value));
+            if let Some(tag) = self.sets.get(&id.set()).map(String::as_bytes).filter(|tag| !tag.is_empty()) {
+                let value = [&crc32fast::hash(tag).to_le_bytes()[..], tag].concat();
+                states.push(([&id.0.to_be_bytes()[..], &[2]].concat(), value));
+            }
             spans.extend(replica.state.machine.live().into_iter().map(|span| (*id, span)));
         }
         spans.sort_unstable_by(|one, other| other.cmp(one));
@@ -79,6 +84,8 @@ pub struct Restore<M> {
     log: Option<SharedLog>,
     /// The new set for each old one.
     sets: BTreeMap<SetId, SetId>,
+    /// Of the new sets.
+    tags: Sets,
     machines: BTreeMap<PartitionId, (EntryId, M)>,
     wall_ms: u64,
     rng: fastrand::Rng,
@@ -88,7 +95,7 @@ impl<M: Machine> Restore<M> {
     pub fn new(disk: Option<Box<dyn Disk + Send>>, wall_ms: u64, seed: u64) -> io::Result<Self> {
         let mut rng = fastrand::Rng::with_seed(seed);
         let log = disk.map(|disk| Log::open(disk, SEGMENT_BYTES, rng.u32(..))).transpose()?;
-        Ok(Self { log, sets: BTreeMap::new(), machines: BTreeMap::new(), wall_ms, rng })
+        Ok(Self { log, sets: BTreeMap::new(), tags: Sets::new(), machines: BTreeMap::new(), wall_ms, rng })
     }
 
     /// Takes the rows in the order of their keys.
@@ -107,6 +114,10 @@ impl<M: Machine> Restore<M> {
         }
         let is_sound = |(sum, state): &(&[u8; 4], &[u8])| crc32fast::hash(state) == u32::from_le_bytes(**sum);
         let (_, mut state) = value.split_first_chunk().filter(is_sound).ok_or_else(damaged)?;
+        if rest == [2] {
+            self.tags.insert(id.set(), str::from_utf8(state).map_err(|_| damaged())?.to_owned());
+            return Ok(());
+        }
         let last = decode(&mut state).ok_or_else(damaged)?;
         self.machines.insert(id, (last, M::load(id, state).ok_or_else(damaged)?));
         self.log.iter_mut().for_each(|log| log.create(id.replica()));
@@ -125,6 +136,7 @@ impl<M: Machine> Restore<M> {
     /// Makes `node` the only voter. Partitions of which the backup has no replica begin empty.
     pub fn finish(mut self, node: NodeId) -> io::Result<()> {
         let Some(mut log) = self.log else { return Ok(()) };
+        write_node_record(&mut log, &self.tags, &Default::default());
         for id in self.sets.into_values().flat_map(SetId::partitions) {
             let (applied, mut machine) = self.machines.remove(&id).unwrap_or_else(|| {
                 log.create(id.replica());

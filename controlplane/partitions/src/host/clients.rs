@@ -43,8 +43,9 @@ enum Stage {
 impl Clients {
     pub fn detach_from(&mut self, node: NodeId) {
         let led = self.clients.iter().filter(|(_, client)| client.leader == node);
-        led.map(|(id, _)| *id).collect::<Vec<_>>().into_iter().for_each(|id| self.detach(id));
-        self.is_stale = true;
+        let led: Vec<_> = led.map(|(id, _)| *id).collect();
+        self.is_stale |= !led.is_empty();
+        led.into_iter().for_each(|id| self.detach(id));
     }
 
     fn detach(&mut self, id: PartitionId) {

@@ -46,7 +46,7 @@ impl<M: Machine> Partitions<M> {
         }
         self.set_disk_failing(self.flushing.failure.is_some());
         let flushed = self.shared.cx().log().flushed();
-        self.statuses.has_news |= self.planning.founded.take_if(|barrier| *barrier <= flushed).is_some();
+        self.statuses.has_news |= self.planning.founded.take_if(|(_, barrier)| *barrier <= flushed).is_some();
     }
 
     fn set_disk_failing(&mut self, is_failing: bool) {

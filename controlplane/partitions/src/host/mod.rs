@@ -15,7 +15,7 @@ use crate::context::{Context, SharedLog};
 use crate::ids::{PartitionId, SetId};
 use crate::log::{Disk, EntryId, Log, LogError, ReplicaId, Snapshot};
 use crate::machine::Machine;
-use crate::peers::{Peer, Peers};
+use crate::peers::Peers;
 use crate::replica::{Damaged, Outdated, Replica};
 use crate::stream::Arrival;
 use crate::values::{Counters, Event, Member, Settings};
@@ -35,7 +35,7 @@ pub struct Partitions<M> {
     shared: Shared,
     /// Greater than at any earlier start.
     epoch: u64,
-    sets: BTreeSet<SetId>,
+    sets: Sets,
     replicas: BTreeMap<PartitionId, Box<Replica<M>>>,
     damaged: BTreeMap<PartitionId, Damaged>,
     incoming: incoming::Incoming<M>,
@@ -48,6 +48,9 @@ pub struct Partitions<M> {
     counters: Counters,
     rng: fastrand::Rng,
 }
+
+/// Each with its tag.
+type Sets = BTreeMap<SetId, String>;
 
 /// The owner of a [`Context`].
 struct Shared {
@@ -88,10 +91,11 @@ impl<M: Machine> Partitions<M> {
         let own = Status {
             run: rng.u64(1..),
             failure_domain: settings.failure_domain.clone(),
+            stores: settings.stores,
+            tags: settings.tags.clone(),
             ..Status::default()
         };
-        let (members, others) = Default::default();
-        let peers = Peers { node, own, started: now, members, forgotten, others, up: vec![node] };
+        let peers = Peers::new(node, own, now, forgotten);
         let mut this = Self {
             shared: Shared { now, wall_ms, ahead_ms: 0, beat_at: now, settings, peers, log: Mutex::new(log) },
             epoch,
@@ -109,7 +113,7 @@ impl<M: Machine> Partitions<M> {
         };
         for (id, is_installed) in stored.into_iter().filter(|(id, _)| *id != NODE_RECORD) {
             if is_installed {
-                this.sets.insert(PartitionId(id.0).set());
+                this.sets.entry(PartitionId(id.0).set()).or_default();
                 this.open_replica(PartitionId(id.0))?;
             } else {
                 this.shared.cx().log().remove(id);
@@ -140,24 +144,30 @@ impl<M: Machine> Partitions<M> {
     }
 
     pub fn configure(&mut self, settings: Settings) {
+        self.shared.peers.own.tags.clone_from(&settings.tags);
+        self.shared.peers.own.stores = settings.stores;
         self.shared.settings = settings;
-        self.plan_soon();
+        self.statuses.has_news = true;
     }
 
     pub fn set_members(&mut self, members: Vec<Member>) {
         let replaced: Vec<_> = members.iter().filter(|it| it.is_replaced).map(|it| it.node).collect();
-        self.statuses.has_news |= replaced != self.shared.peers.own.replaced;
-        (self.shared.peers.members, self.shared.peers.own.replaced) = (members, replaced);
+        let peers = &mut self.shared.peers;
+        // Only the balancer needs them, and each partition that it can help has a replica that tells it.
+        self.statuses.has_news |= replaced != peers.own.replaced && !peers.own.reports.is_empty();
+        (peers.members, peers.own.replaced) = (members, replaced);
+        peers.drop_strangers();
+        self.statuses.revision += 1;
         self.plan_soon();
     }
 
     /// Frames to and from a node begin or cease to arrive.
     pub fn set_reachable(&mut self, node: NodeId, is_reachable: bool) {
         let now = self.shared.now;
-        let peer = self.shared.peers.others.entry(node).or_insert_with(|| Peer::new(now));
+        let peer = self.shared.peers.entry(now, node);
         peer.stream.discard_frames();
         peer.stream.forget_sender();
-        (peer.is_reachable, peer.heard, peer.is_silent) = (is_reachable, now, false);
+        (peer.is_reachable, peer.heard, peer.is_silent, peer.pause) = (is_reachable, now, false, 1);
         self.frames_lost(node, !is_reachable);
         if is_reachable && self.shared.peers.forgotten.remove(&node) {
             self.store_node_record();
@@ -173,7 +183,7 @@ impl<M: Machine> Partitions<M> {
             Ok(arrival) => {
                 peer.heard = self.shared.now;
                 if std::mem::take(&mut peer.is_silent) {
-                    self.follow_peers();
+                    self.follow_peer(from);
                 }
                 if arrival == Arrival::AfterGap {
                     self.frames_lost(from, false);
@@ -202,7 +212,7 @@ impl<M: Machine> Partitions<M> {
     fn frames_lost(&mut self, node: NodeId, is_unreachable: bool) {
         self.shared.peers.others.get_mut(&node).into_iter().for_each(|peer| peer.is_status_current = false);
         self.shared.peers.send(node, &Message::Lost);
-        self.follow_peers();
+        self.follow_peer(node);
         self.end_attachments(node, is_unreachable);
     }
 
@@ -218,14 +228,14 @@ impl<M: Machine> Partitions<M> {
         match message {
             Message::Status(status) if status.is_valid() => self.take_status(from, *status),
             Message::Status(_) => self.refuse_frame(from),
-            Message::Beat { wall_ms } => {
+            Message::Beat { wall_ms, pause } => {
                 let ahead_ms = wall_ms.wrapping_sub(self.shared.wall_ms).cast_signed();
                 self.shared
                     .peers
                     .others
                     .get_mut(&from)
                     .into_iter()
-                    .for_each(|it| it.ahead_ms = Some(ahead_ms));
+                    .for_each(|it| (it.ahead_ms, it.pause) = (Some(ahead_ms), pause.max(1)));
             }
             Message::Lost => self.end_attachments(from, false),
             Message::Forget(node) => self.note_forgotten(node),
@@ -343,13 +353,8 @@ impl<M: Machine> Partitions<M> {
     }
 
     /// Offers each node's frames to `send` until it refuses one. Returns whether any are left.
-    pub fn transmit(&mut self, mut send: impl FnMut(NodeId, Bytes) -> bool) -> bool {
-        let mut are_left = false;
-        for (&node, peer) in &mut self.shared.peers.others {
-            peer.stream.seal(self.epoch);
-            are_left |= peer.stream.transmit(|frame| send(node, frame));
-        }
-        are_left
+    pub fn transmit(&mut self, send: impl FnMut(NodeId, Bytes) -> bool) -> bool {
+        self.shared.peers.transmit(self.epoch, send)
     }
 
     /// Events that are not taken hold back the later ones of their partition.
@@ -384,18 +389,22 @@ impl<M: Machine> Partitions<M> {
     }
 
     fn store_node_record(&mut self) {
-        let (mut state, mut log) = (Vec::new(), self.shared.cx().log());
-        append(&mut state, &(&self.sets, &self.shared.peers.forgotten));
-        log.create(NODE_RECORD);
-        let snapshot =
-            Snapshot { last: EntryId { index: 1, term: 1 }, state: &state, live: Vec::new(), keep_from: 2 };
-        log.compact(NODE_RECORD, snapshot).expect("the record is new and small");
+        write_node_record(&mut self.shared.cx().log(), &self.sets, &self.shared.peers.forgotten);
         self.statuses.has_news = true;
     }
 }
 
-/// A damaged record reads as empty: other nodes and the replicas name the sets too.
-fn read_node_record(log: &mut SharedLog) -> io::Result<(BTreeSet<SetId>, BTreeSet<NodeId>)> {
+fn write_node_record(log: &mut SharedLog, sets: &Sets, forgotten: &BTreeSet<NodeId>) {
+    let mut state = Vec::new();
+    append(&mut state, &(sets, forgotten));
+    log.create(NODE_RECORD);
+    let snapshot =
+        Snapshot { last: EntryId { index: 1, term: 1 }, state: &state, live: Vec::new(), keep_from: 2 };
+    log.compact(NODE_RECORD, snapshot).expect("the record is new and small");
+}
+
+/// A damaged record reads as empty: the replicas name the sets too, and other nodes their tags.
+fn read_node_record(log: &mut SharedLog) -> io::Result<(Sets, BTreeSet<NodeId>)> {
     let Some((_, span)) = log.replica(NODE_RECORD).and_then(|it| it.snapshot()) else {
         return Ok(Default::default());
     };

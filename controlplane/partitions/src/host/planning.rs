@@ -1,10 +1,10 @@
-//! Founds the first set, and runs the balancer.
+//! Founds sets, and runs the balancer.
 //!
 //! Every node plans from the statuses of all, and takes the steps of the partitions that it leads. The plan
 //! is a pure function, so the nodes agree without a planner among them. A step that is outdated does no harm.
 
 use crate::balancer::{self, Landscape, Move, Policy, Step};
-use crate::host::Partitions;
+use crate::host::{NODE_RECORD, Partitions};
 use crate::ids::{PartitionId, SetId};
 use crate::machine::Machine;
 use crate::placement::Placement;
@@ -18,8 +18,10 @@ use tracing::info;
 #[derive(Default)]
 pub struct Planning {
     pub at: Option<Instant>,
-    /// The position in the log behind a set that this node has founded, until it is flushed.
-    pub founded: Option<u64>,
+    /// A set that this node has founded and the position in the log behind it, until it is flushed.
+    pub founded: Option<(SetId, u64)>,
+    /// None: they are not known yet.
+    tags_in_use: Option<BTreeSet<String>>,
     /// Replicas that their partitions no longer name, and since when.
     pub dismissed: BTreeMap<PartitionId, Instant>,
     /// Nodes whose disks fail, and since when.
@@ -27,8 +29,20 @@ pub struct Planning {
 }
 
 impl<M: Machine> Partitions<M> {
+    /// A set with another tag goes to any nodes that store, once no node with its tag stays.
+    pub fn set_tags_in_use(&mut self, tags: BTreeSet<String>) {
+        self.planning.tags_in_use = Some(tags);
+    }
+
+    /// The tag that a node needs for the replicas of a set with this tag.
+    pub(super) fn needed_tag<'a>(&self, tag: &'a str) -> &'a str {
+        let is_in_use = self.planning.tags_in_use.as_ref().is_none_or(|tags| tags.contains(tag));
+        let has_node = || self.shared.peers.suited(tag).any(|(_, it)| !it.intent.is_leaving);
+        if is_in_use || has_node() { tag } else { "" }
+    }
+
     pub(super) fn plan_soon(&mut self) {
-        let at = self.shared.now + PLAN_DELAY;
+        let at = self.shared.now + PLAN_DELAY.max(PLAN_DELAY_PER_NODE * self.shared.peers.up.len() as u32);
         self.planning.at = Some(self.planning.at.map_or(at, |planned| planned.min(at)));
     }
 
@@ -45,52 +59,72 @@ impl<M: Machine> Partitions<M> {
         self.found();
         self.drop_dismissed();
         self.recover_hopeless();
-        if self.replicas.values().any(|replica| replica.leads()) {
-            self.balance();
-        }
-        if !self.sets.is_empty() && !self.shared.peers.others.is_empty() {
+        let led = self.replicas.values().filter(|replica| replica.leads());
+        let tags: BTreeSet<_> = led.map(|replica| self.tag_of(replica.id).to_owned()).collect();
+        tags.iter().for_each(|tag| self.balance(tag));
+        // A node without replicas has no timer to watch.
+        let has_replicas = self.shared.cx().log().replicas().any(|(id, _)| id != NODE_RECORD);
+        if has_replicas && !self.shared.peers.others.is_empty() {
             self.planning.at = Some(now + PLAN_PERIOD);
         }
     }
 
-    /// The first of the nodes that see each other founds the set. It begins as the only voter, but serves
-    /// nobody until the balancer has added the others.
+    /// The tag of a set that some node wants, and that this node must found. The set without a tag is first.
+    fn tag_to_found(&self) -> Option<&str> {
+        let peers = &self.shared.peers;
+        let statuses = || peers.up.iter().filter_map(|&node| peers.status(node));
+        let has_set = |tag: &str| self.sets.values().any(|it| it == tag);
+        let is_founder = |tag: &str| {
+            peers.own.suits(tag)
+                && peers.suited(tag).map(|(node, _)| node).find(|it| peers.is_fit(*it)) == Some(peers.node)
+        };
+        let tag = if has_set("") {
+            let mut wanted = statuses().flat_map(|it| &it.wanted_tags).map(String::as_str);
+            wanted.find(|tag| self.sets.len() < FOUNDED_SETS_MAX && !has_set(tag) && is_founder(tag))?
+        } else {
+            let is_wanted = statuses().any(|it| it.intent.wants_set || !it.wanted_tags.is_empty());
+            (is_wanted && is_founder("")).then_some("")?
+        };
+        let is_agreed = peers.are_all_known() && statuses().all(|it| it.intent.allows_set);
+        (is_agreed && self.planning.founded.is_none()).then_some(tag)
+    }
+
+    /// The first of the suited nodes that see each other founds a set. It begins as the only voter, but
+    /// serves nobody until the balancer has added the others.
     fn found(&mut self) {
+        let Some(tag) = self.tag_to_found().map(str::to_owned) else { return };
         let (cx, peers) = (self.shared.cx(), &self.shared.peers);
-        let intents = || peers.up.iter().filter_map(|&node| Some(peers.status(node)?.intent));
-        let founder = peers.up.iter().find(|node| peers.is_fit(**node));
-        let is_founder = self.sets.is_empty() && founder == Some(&peers.node) && peers.are_all_known();
-        let is_agreed = intents().any(|it| it.wants_set) && intents().all(|it| it.allows_set);
-        if !is_founder || !is_agreed {
-            return;
-        }
         let set = SetId::new(cx.wall_ms, self.rng.u32(..), cx.settings.count);
-        let voters = intents().filter(|it| !it.is_leaving && !it.is_short_of_room).count().min(REPLICAS);
-        info!(partitions = set.count(), voters, "founding the partitions of this cluster");
+        let intents = peers.suited(&tag).map(|(_, status)| status.intent);
+        let voters = intents.filter(|it| !it.is_leaving && !it.is_short_of_room).count().min(REPLICAS);
+        info!(partitions = set.count(), voters, tag, "founding the partitions of this cluster");
         for id in set.partitions() {
             let mut replica = salvage(cx, id, true, &mut self.rng).expect("an empty replica reads nothing");
             replica.founding = Some((voters, cx.now + FOUNDING_TIME_MAX));
             self.replicas.insert(id, Box::new(replica));
         }
-        self.sets.insert(set);
+        self.sets.insert(set, tag);
         self.store_node_record();
-        self.planning.founded = Some(self.shared.cx().log().end());
+        self.planning.founded = Some((set, self.shared.cx().log().end()));
     }
 
-    fn balance(&mut self) {
-        let (cx, peers) = (self.shared.cx(), &self.shared.peers);
-        let placed: Vec<_> =
+    /// Balances the sets with this tag. To them, a node that is not suited is one that leaves.
+    fn balance(&mut self, tag: &str) {
+        let (cx, peers, needed) = (self.shared.cx(), &self.shared.peers, self.needed_tag(tag));
+        let mut placed: Vec<_> =
             self.partition_ids().into_iter().filter_map(|id| Some((id, peers.placement(id)?))).collect();
+        let is_paused = placed.iter().any(|(_, placement)| placement.is_paused);
+        placed.retain(|(id, _)| self.tag_of(*id) == tag);
         let members = placed.iter().flat_map(|(_, placement)| &placement.roster.members);
-        let nodes: BTreeSet<_> = members.map(|member| member.node).chain(peers.up.iter().copied()).collect();
+        let nodes: BTreeSet<_> =
+            members.map(|member| member.node).chain(peers.suited(needed).map(|(node, _)| node)).collect();
         let nodes = Vec::from_iter(nodes);
         let landscape = Landscape {
-            nodes: nodes.iter().map(|node| self.describe(*node)).collect(),
+            nodes: nodes.iter().map(|node| self.describe(*node, needed)).collect(),
             partitions: (placed.iter())
                 .map(|(id, placement)| partition(&nodes, placement, peers.leader(*id).map(|(node, _)| node)))
                 .collect(),
         };
-        let is_paused = placed.iter().any(|(_, placement)| placement.is_paused);
         let unless_paused = |time| if is_paused { Duration::MAX } else { time };
         let bytes = placed.iter().filter_map(|(id, _)| Some(peers.leader(*id)?.1.figures.bytes));
         let policy = Policy {
@@ -119,7 +153,7 @@ impl<M: Machine> Partitions<M> {
         }
     }
 
-    fn describe(&self, node: NodeId) -> balancer::Node {
+    fn describe(&self, node: NodeId, tag: &str) -> balancer::Node {
         let peers = &self.shared.peers;
         let unknown = Default::default();
         let last = peers.others.get(&node).map_or(&unknown, |peer| &peer.status);
@@ -133,7 +167,7 @@ impl<M: Machine> Partitions<M> {
             failure_domain: status.failure_domain.clone(),
             is_up: peers.status(node).is_some() && failing_for.is_none(),
             since: failing_for.unwrap_or(since),
-            is_leaving: status.intent.is_leaving,
+            is_leaving: status.intent.is_leaving || !status.suits(tag),
             has_room: !status.intent.is_short_of_room && !status.is_disk_failing,
         }
     }
@@ -152,6 +186,10 @@ fn partition(nodes: &[NodeId], placement: &Placement, leader: Option<NodeId>) ->
 
 /// Lets the statuses of one change arrive together.
 const PLAN_DELAY: Duration = Duration::from_millis(10);
+/// A plan takes time in proportion to the nodes, so a large cluster makes fewer.
+const PLAN_DELAY_PER_NODE: Duration = Duration::from_millis(1);
+/// The rest is kept for the sets of nodes that began apart.
+const FOUNDED_SETS_MAX: usize = 64;
 const PLAN_PERIOD: Duration = Duration::from_secs(1);
 const FOUNDING_TIME_MAX: Duration = Duration::from_secs(5);
 const MOVES_MAX: usize = 4;

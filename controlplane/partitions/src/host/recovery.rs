@@ -104,22 +104,21 @@ impl<M: Machine> Partitions<M> {
             !placement.roster.has_majority(|member| !is_gone(member))
                 && placement.roster.members.iter().all(is_known)
                 && is_decided
-                && self.best_survivor(*id).unwrap_or(peers.up[0]) == peers.node
+                && self.successor(*id) == Some(peers.node)
         };
-        let ids = self
-            .partition_ids()
-            .into_iter()
-            .filter(|_| peers.are_all_heard() && self.planning.founded.is_none());
-        ids.filter(is_hopeless).collect::<Vec<_>>().into_iter().for_each(|id| self.recover(id));
+        let ids: Vec<_> = self.partition_ids().into_iter().filter(is_hopeless).collect();
+        if !ids.is_empty() && peers.are_all_heard() && self.planning.founded.is_none() {
+            ids.into_iter().for_each(|id| self.recover(id));
+        }
     }
 
     /// Has the best survivor go on with a partition that lacks a majority, whatever that loses.
     pub fn order_recovery(&mut self, id: PartitionId) {
-        self.post(self.best_survivor(id).unwrap_or(self.shared.peers.node), id, Note::Recover);
+        self.successor(id).into_iter().for_each(|node| self.post(node, id, Note::Recover));
     }
 
     pub(super) fn recover_if_lost(&mut self, id: PartitionId) {
-        if self.sets.contains(&id.set()) && !self.view_of(id).has_majority() {
+        if self.sets.contains_key(&id.set()) && !self.view_of(id).has_majority() {
             self.recover(id);
         }
     }
@@ -130,12 +129,14 @@ impl<M: Machine> Partitions<M> {
         peers.own.intent.allows_set && peers.members.is_empty() && peers.others.is_empty()
     }
 
-    /// The node that is up and has the latest log of a partition.
-    fn best_survivor(&self, id: PartitionId) -> Option<NodeId> {
-        let reports = self.shared.peers.reports(id);
-        let best = reports
+    /// The node that is up and has the latest log of a partition, or else the first that could begin it anew.
+    fn successor(&self, id: PartitionId) -> Option<NodeId> {
+        let peers = &self.shared.peers;
+        let first = |tag| peers.suited(tag).next().map(|(node, _)| node);
+        let best = peers
+            .reports(id)
             .max_by_key(|(_, it)| (it.placement.generation, it.figures.last.term, it.figures.last.index));
-        best.map(|(node, _)| node)
+        best.map(|(node, _)| node).or_else(|| first(self.tag_of(id))).or_else(|| first(""))
     }
 
     /// Makes this node the only voter of a partition, with whatever it has of it. The replicas of other nodes
@@ -171,8 +172,7 @@ impl<M: Machine> Partitions<M> {
                 self.shared.cx().log().remove(id.replica());
             }
             self.sets.clear();
-            self.shared.peers.others.clear();
-            self.shared.peers.up = vec![self.shared.peers.node];
+            self.shared.peers.drop_all();
             self.clients = Default::default();
             self.store_node_record();
             self.announce();

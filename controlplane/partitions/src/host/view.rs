@@ -1,7 +1,7 @@
 //! The partitions as their user and operators see them.
 
 use crate::host::Partitions;
-use crate::ids::{PartitionId, SetId};
+use crate::ids::{PartitionId, Set};
 use crate::machine::Machine;
 use crate::values::{Counters, Health, Intent, PartitionView, REPLICAS, ReplicaView};
 use base::ids::NodeId;
@@ -17,13 +17,33 @@ impl<M: Machine> Partitions<M> {
         self.shared.now
     }
 
-    /// The primary one is first.
-    pub fn sets(&self) -> &[SetId] {
+    /// In order.
+    pub fn sets(&self) -> &[Set] {
         &self.shared.peers.own.sets
     }
 
+    /// That of the partition's set.
+    pub fn tag_of(&self, id: PartitionId) -> &str {
+        self.sets.get(&id.set()).map_or("", String::as_str)
+    }
+
+    /// Whether a node is up on which a set with this tag could be founded.
+    pub fn has_node_for(&self, tag: &str) -> bool {
+        self.shared.peers.suited(tag).next().is_some()
+    }
+
+    /// Rises when the members, their sets or their intents change.
+    pub fn revision(&self) -> u64 {
+        self.statuses.revision
+    }
+
+    /// The other nodes of which this one remembers anything.
+    pub fn peer_count(&self) -> usize {
+        self.shared.peers.others.len()
+    }
+
     pub fn partition_ids(&self) -> Vec<PartitionId> {
-        self.sets().iter().flat_map(|set| set.partitions()).collect()
+        self.sets().iter().flat_map(|set| set.id.partitions()).collect()
     }
 
     /// Those of the other nodes that are up.
@@ -75,10 +95,12 @@ impl<M: Machine> Partitions<M> {
         })
     }
 
-    pub fn can_take_replicas(&self, node: NodeId) -> bool {
-        let peers = &self.shared.peers;
+    pub fn can_take_replica(&self, node: NodeId, id: PartitionId) -> bool {
+        let (peers, tag) = (&self.shared.peers, self.needed_tag(self.tag_of(id)));
         peers.is_fit(node)
-            && peers.status(node).is_some_and(|it| !it.intent.is_leaving && !it.intent.is_short_of_room)
+            && peers
+                .status(node)
+                .is_some_and(|it| it.suits(tag) && !it.intent.is_leaving && !it.intent.is_short_of_room)
     }
 
     /// Whether this node's stop leaves a partition without a majority.
@@ -88,14 +110,14 @@ impl<M: Machine> Partitions<M> {
         peers.placement(id).is_some_and(|placement| !placement.roster.has_majority(stays))
     }
 
-    /// For a node that leaves: whether another one stays, and the partitions that still have a replica here.
+    /// For a node that leaves: whether a storage node stays, and the partitions with a replica here.
     pub fn evacuation(&self) -> (bool, Vec<PartitionView>) {
         let mut views = self.view();
         views.retain(|view| view.has_replica_on(self.node()) || view.replicas.is_empty());
         // These change without any progress.
         views.iter_mut().for_each(|view| view.bytes = 0);
         views.iter_mut().flat_map(|view| &mut view.replicas).for_each(|replica| replica.lag = None);
-        (self.intents().any(|(_, intent)| !intent.is_leaving), views)
+        (self.shared.peers.suited("").any(|(node, it)| node != self.node() && !it.intent.is_leaving), views)
     }
 
     pub fn view(&self) -> Vec<PartitionView> {
@@ -119,8 +141,8 @@ impl<M: Machine> Partitions<M> {
             .collect();
         let voters = replicas.iter().filter(|replica| replica.is_voter);
         let (working, voters) = (voters.clone().filter(|it| it.is_working).count(), voters.count());
-        let staying =
-            peers.up.iter().filter(|node| peers.status(**node).is_some_and(|it| !it.intent.is_leaving));
+        let suited = peers.suited(self.needed_tag(self.tag_of(id)));
+        let staying = suited.filter(|(_, it)| !it.intent.is_leaving).take(REPLICAS);
         let health = match leader {
             Some(_) if 2 * working <= voters => Health::Unavailable,
             Some(_) if working < replicas.len().max(staying.count()).min(REPLICAS) => Health::Degraded,
@@ -130,6 +152,7 @@ impl<M: Machine> Partitions<M> {
         let moving = placement.and_then(|placement| placement.moving);
         PartitionView {
             id,
+            tag: self.tag_of(id).to_owned(),
             health,
             leader: leader.map(|(node, _)| node),
             replicas,

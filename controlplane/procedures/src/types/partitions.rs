@@ -16,6 +16,8 @@ json_types! {
     }
     struct Partition {
         id: String,
+        /// Its replicas belong on the nodes with this tag.
+        tag: Option<String>,
         health: PartitionHealth,
         leader: Option<String>,
         replicas: Vec<PartitionReplica>,

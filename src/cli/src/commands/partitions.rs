@@ -44,7 +44,13 @@ fn show(all: &Partitions) -> String {
         return notes;
     }
     let head = ["PARTITION", "HEALTH", "LEADER", "FOLLOWERS", "SIZE", "MOVING"].map(str::to_owned).into();
-    let rows: Vec<_> = [head].into_iter().chain(all.partitions.iter().map(row)).collect();
+    let mut rows: Vec<_> = [head].into_iter().chain(all.partitions.iter().map(row)).collect();
+    if all.partitions.iter().any(|partition| partition.tag.is_some()) {
+        let tags = all.partitions.iter().map(|partition| partition.tag.as_deref().unwrap_or("-"));
+        rows.iter_mut()
+            .zip(["TAG"].into_iter().chain(tags))
+            .for_each(|(row, tag)| row.insert(1, tag.to_owned()));
+    }
     format!("{}\n{}{notes}", lines(&rows), shares(all))
 }
 

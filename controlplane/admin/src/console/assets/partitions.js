@@ -11,6 +11,7 @@ import { membership, nodeName, section as nodesSection } from "./nodes.js";
  *
  * @typedef {object} Partition
  * @property {string} id
+ * @property {?string} tag
  * @property {"healthy" | "degraded" | "unavailable"} health
  * @property {?string} leader
  * @property {Replica[]} replicas
@@ -122,7 +123,7 @@ function move({ moving_from: from, moving_to: to }) {
 
 /** @type {[string, (row: Partition) => unknown, string][]} */
 const COLUMNS = [
-  ["Partition", (row) => row.id, "short"],
+  ["Partition", (row) => (row.tag ? `${row.id} (${row.tag})` : row.id), "short"],
   ["Health", (row) => badge(TONES[row.health], row.health), "short"],
   ["Leader", (row) => (row.leader ? nameOf(row.leader) : DASH), "short address"],
   ["Replicas", (row) => row.replicas.map(placement), "long"],

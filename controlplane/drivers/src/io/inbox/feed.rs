@@ -1,4 +1,4 @@
-//! The driver's end: passes uplinks, their packets, settings, deleted realms and revoked users to the task.
+//! The driver's end: passes uplinks, their packets, settings, realms and revoked users to the task.
 
 use crate::control_plane::ControlPlane;
 use crate::io::inbox::handle::InboxHandle;
@@ -14,12 +14,14 @@ pub struct InboxFeed {
     /// The uplink that the task knows.
     uplink: Option<UplinkId>,
     has_joined: bool,
+    /// That of the realms whose bindings the task knows.
+    revision: Option<u64>,
     reached: Vec<(NodeId, u64)>,
 }
 
 impl InboxFeed {
     pub(super) fn new(inbox: InboxHandle) -> Self {
-        Self { inbox, uplink: None, has_joined: false, reached: Vec::new() }
+        Self { inbox, uplink: None, has_joined: false, revision: None, reached: Vec::new() }
     }
 
     /// Takes a packet of the linked data plane.
@@ -55,6 +57,13 @@ impl InboxFeed {
         if std::mem::replace(&mut self.uplink, uplink) != uplink {
             control_plane.await_filters(uplink.is_some());
             self.inbox.tell(move |task| task.link(data));
+        }
+        let catalog = control_plane.node().catalog();
+        if self.revision.replace(catalog.revision()) != Some(catalog.revision()) {
+            let realms = catalog.iter().map(|entry| &entry.config);
+            let realms =
+                realms.map(|it| (RealmId::of(&it.name), it.rules.traffic().node_tag.clone())).collect();
+            self.inbox.tell(|task| task.gateway.set_bindings(realms));
         }
         if !self.has_joined && control_plane.cluster().waiting().is_none() {
             self.has_joined = true;

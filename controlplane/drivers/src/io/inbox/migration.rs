@@ -30,6 +30,8 @@ pub struct Migration {
     /// Nodes that an operator has declared gone for good.
     forgotten: BTreeSet<NodeId>,
     has_warned: bool,
+    /// The revision of the partitions at which the other nodes were last searched for the old inbox.
+    searched: Option<u64>,
     /// Of the file, at this start.
     pub records_damaged: u64,
     pub was_damaged: bool,
@@ -53,6 +55,7 @@ impl Migration {
             stage: Stage::Done,
             forgotten,
             has_warned,
+            searched: None,
             records_damaged,
             was_damaged,
         };
@@ -134,9 +137,11 @@ impl Migration {
     /// True: the shards must begin again, with the other machine.
     pub async fn advance(&mut self, gateway: &mut Gateway, nodes: &Nodes, wait: Duration) -> bool {
         let has_partitions = !gateway.partitions().sets().is_empty();
+        let revision = Some(gateway.partitions().revision());
+        let may_need_legacy = std::mem::replace(&mut self.searched, revision) != revision && !has_partitions;
         let switched = match &mut self.stage {
             Stage::Done
-                if !has_partitions && (nodes.has_old_member(wait) || !gateway.legacy_nodes().is_empty()) =>
+                if may_need_legacy && (nodes.has_old_member(wait) || !gateway.legacy_nodes().is_empty()) =>
             {
                 self.open_legacy()
                     .map(|()| self.legacy().into_iter().for_each(|legacy| legacy.begin_late(nodes)))

@@ -2,7 +2,7 @@
 
 use crate::io::cluster_events::{ClusterEvent, ClusterEvents};
 use crate::io::links::{LinkEvent, Members};
-use base::ids::NodeId;
+use base::ids::{NODES_MAX, NodeId};
 use cluster::links::Channel;
 use cluster::links::detours::Paths;
 use cluster::swim::{self, PARTITIONS_PROTOCOL, State};
@@ -20,7 +20,7 @@ pub struct Nodes {
     has_met_another: bool,
     /// Only to nodes that have partitions.
     paths: Paths,
-    /// When each of those became unreachable, if it was reached since `started`.
+    /// When each of those last became reachable or unreachable. The oldest entries make room for new ones.
     lost_at: BTreeMap<NodeId, Instant>,
     started: Instant,
     /// When to offer frames again that a crowded link has refused.
@@ -66,12 +66,21 @@ impl Nodes {
             ClusterEvent::Peer(event) => {
                 if let Some((node, is_reachable)) = event.follow(&mut self.paths) {
                     self.has_met_another = true;
-                    self.lost_at.insert(node, partitions.now());
+                    self.note_change(node, partitions.now());
                     partitions.set_reachable(node, is_reachable);
                 }
             }
         }
         true
+    }
+
+    fn note_change(&mut self, node: NodeId, now: Instant) {
+        self.lost_at.insert(node, now);
+        if self.lost_at.len() > 2 * NODES_MAX
+            && let Some((&oldest, _)) = self.lost_at.iter().min_by_key(|(_, at)| **at)
+        {
+            self.lost_at.remove(&oldest);
+        }
     }
 
     pub fn send(&mut self, partitions: &mut Partitions<Partition>) {

@@ -147,8 +147,9 @@ impl Task {
 
     fn describe_presence(&mut self, now: Instant) {
         let is_legacy = self.migration.legacy().is_some();
+        let &partitions::Settings { count, stores, .. } = self.gateway.partitions().settings();
         let needs_legacy = self.migration.is_held_up(&self.nodes, self.owner_wait)
-            || !self.migration.fits(&self.disk, &self.nodes, self.gateway.partitions().settings().count);
+            || (stores && !self.migration.fits(&self.disk, &self.nodes, count));
         self.review_at = (is_legacy || needs_legacy).then_some(now + REVIEW_PERIOD);
         self.presence = Presence {
             allows_set: self.presence.has_joined && self.nodes.may_found() && !needs_legacy,
@@ -170,7 +171,10 @@ impl Task {
         self.owner_wait = config.mqtt.owner_wait;
         self.migration.configure(session_settings(config));
         self.gateway.configure(session_settings(config));
-        self.gateway.partitions().configure(partition_settings(config, &self.disk));
+        // Roles change only with a restart.
+        let partitions = self.gateway.partitions();
+        let stores = partitions.settings().stores;
+        partitions.configure(partitions::Settings { stores, ..partition_settings(config, &self.disk) });
     }
 
     /// Replaces the uplink. `data`: the new one, if any, with its number of shards and its protocol.
@@ -222,6 +226,8 @@ pub fn partition_settings(config: &Config, disk: &LogDisk) -> partitions::Settin
         count: config.partitions.count,
         threads: config.partitions.threads.into(),
         failure_domain: config.cluster.failure_domain.clone(),
+        stores: config.roles.stores(),
+        tags: config.tags.iter().map(str::to_owned).collect(),
         election_timeout: (config.mqtt.stand_in_after / 2).max(ELECTION_TIMEOUT_MIN),
         replace_after: config.mqtt.owner_wait.max(config.mqtt.stand_in_after),
         move_rate: config.partitions.move_rate,

@@ -1,7 +1,7 @@
 //! Offers the front of each tray of the outbox to its target, through the leader's own gateway.
 
 use crate::command::Upkeep;
-use crate::event::Event;
+use crate::event::{Event, Version};
 use crate::state::Partition;
 use crate::state::leading::Turn;
 use crate::state::session::WINDOW_MESSAGES_MAX;
@@ -14,14 +14,16 @@ use std::time::{Duration, Instant};
 pub struct Tray {
     /// The target has the messages up to this sequence.
     taken: u64,
+    /// That of the target's interests then.
+    version: Version,
     /// When the open offer is made again.
     again_at: Option<Instant>,
 }
 
 impl Tray {
-    pub fn set_taken(&mut self, through: u64) {
+    pub fn set_taken(&mut self, through: u64, version: Version) {
         if through > self.taken {
-            *self = Self { taken: through, again_at: None };
+            *self = Self { taken: through, version, again_at: None };
         }
     }
 }
@@ -33,7 +35,7 @@ impl Partition {
             let tray = self.leading.trays.entry(target).or_default();
             let taken = letters.partition_point(|letter| letter.sequence <= tray.taken);
             if taken > 0 {
-                turn.propose(|_| Upkeep::Forwarded(target, tray.taken));
+                turn.propose(|_| Upkeep::Forwarded(target, tray.taken, tray.version));
             }
             let Some(output) = self.core.effects.outputs.get_mut(&node) else { continue };
             if output.bytes() >= turn.leader.room(node) || tray.again_at.is_some_and(|at| !turn.is_due(at)) {

@@ -23,7 +23,7 @@ use tracing::{info, warn};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Facts {
     pub limits: Limits,
-    /// None: this node cannot tell, because it has just started or has no data plane.
+    /// None: this node cannot tell, because it has just started or its data plane is down.
     pub alive: Option<Alive>,
     pub stand_in_after: Duration,
     pub owner_wait: Duration,
@@ -32,8 +32,8 @@ pub struct Facts {
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Alive {
     pub control_planes: BTreeSet<NodeId>,
-    /// With their epochs.
-    pub data_planes: BTreeSet<(NodeId, u64)>,
+    /// With their epochs. None: this node runs no data plane, so the other gateways are the witnesses.
+    pub data_planes: Option<BTreeSet<(NodeId, u64)>>,
 }
 
 #[derive(Default)]
@@ -46,6 +46,8 @@ pub struct Leading {
     will_waits: BTreeMap<u64, Instant>,
     /// The nodes that have lines or an import here and are away, and since when.
     absent: BTreeMap<NodeId, Instant>,
+    /// By the gateway that reaches them: data planes whose control planes are down.
+    orphans: BTreeMap<NodeId, Vec<(NodeId, u64)>>,
     probes: VecDeque<(NodeId, Probe)>,
     /// Known from the last turn.
     node: NodeId,
@@ -108,7 +110,7 @@ impl Partition {
         for session in self.sessions.values().filter(|_| is_leading) {
             effects.groups.extend(session.group().map(|_| session.key));
             effects.to_pack.extend(session.wants_packing().then_some(session.key));
-            let is_read = session.holder.is_some() || session.heir.is_some();
+            let is_read = session.holder.is_some() || session.departure.is_some();
             effects.to_unpack.extend(
                 (is_read && session.queue.front().is_some_and(|it| it.is_page())).then_some(session.key),
             );
@@ -129,6 +131,7 @@ impl Partition {
         }
         self.leading.probes.retain(|(asker, _)| *asker != node);
         self.leading.watchers.remove(node);
+        self.leading.orphans.remove(&node);
         self.leading.hands.detach(node);
     }
 
@@ -138,7 +141,10 @@ impl Partition {
             Tell::Synced(changes) => self.leading.watchers.confirm(node, changes),
             Tell::HasShards(has_shards) => self.leading.hands.set_shards(node, has_shards),
             Tell::Handed { ticket, members, is_over } => self.leading.hands.answer(ticket, members, is_over),
-            Tell::Taken(target, through) => self.leading.trays.entry(target).or_default().set_taken(through),
+            Tell::Taken(target, through, version) => {
+                self.leading.trays.entry(target).or_default().set_taken(through, version)
+            }
+            Tell::Orphans(orphans) => _ = self.leading.orphans.insert(node, orphans),
             Tell::Returned(keys) => self.note_returned(node, &keys),
             Tell::Probe(probe) => self.leading.probes.push_back((node, probe)),
             Tell::Sessions(ticket, query) => {
@@ -205,8 +211,11 @@ impl Partition {
         let (now, is_migrating) = (turn.leader.now(), self.migration.is_running());
         let is_attached = |node: &NodeId| self.core.effects.outputs.contains_key(node);
         let is_dead = |node: &NodeId, epoch| {
-            let is_dead =
-                |it: &Alive| !it.control_planes.contains(node) && !it.data_planes.contains(&(*node, epoch));
+            let is_reached = |it: &Alive| match &it.data_planes {
+                Some(reached) => reached.contains(&(*node, epoch)),
+                None => self.leading.orphans.values().any(|it| it.contains(&(*node, epoch))),
+            };
+            let is_dead = |it: &Alive| !it.control_planes.contains(node) && !is_reached(it);
             !is_migrating && facts.alive.as_ref().is_some_and(is_dead)
         };
         let dead = self

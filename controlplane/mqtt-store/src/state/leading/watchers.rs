@@ -64,6 +64,7 @@ impl Partition {
         for (&node, watcher) in watchers.iter_mut() {
             let Some(output) = self.core.effects.outputs.get_mut(&node) else { continue };
             if let Stage::New(known) = watcher.stage {
+                self.core.floors.iter().for_each(|(heir, floor)| output.push(&Event::Floor(*heir, *floor)));
                 let is_known = known == Some(version);
                 output.push(if is_known { &Event::Listed } else { &Event::Listing });
                 watcher.stage = if is_known { Stage::Listed } else { Stage::Listing(None) };
