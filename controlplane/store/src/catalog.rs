@@ -85,8 +85,12 @@ pub enum RealmError {
 impl Catalog {
     /// Begins with the realms of the configuration. Duplicate names or ids are an error.
     pub fn new(config: &[RealmConfig], realms_max: u32) -> Result<Self, RealmError> {
-        let mut catalog =
-            Self { realms: BTreeMap::new(), names: BTreeMap::new(), realms_max: realms_max as usize, revision: 0 };
+        let mut catalog = Self {
+            realms: BTreeMap::new(),
+            names: BTreeMap::new(),
+            realms_max: realms_max as usize,
+            revision: 0,
+        };
         for realm in config {
             catalog.check_name(&realm.name)?;
             catalog.insert(realm.clone(), Origin::Config);
