@@ -10,6 +10,7 @@ use crate::output::{Notice, Output};
 use crate::reachability::{Known, Reach};
 use crate::routes::claims::{self, About, Claims, RouteKey, Wanted};
 use crate::swim::Member;
+use crate::swim::identity::BRIEFS_PROTOCOL;
 use base::binary::RecordError;
 use base::ids::{BootEpoch, NodeId};
 use bytes::Bytes;
@@ -17,9 +18,10 @@ use model::config;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 use store::db::task::{StoreDone, StoreTask, Token};
-use store::db::{Changes, Upkeep};
+use store::db::{Changes, Heard, Upkeep};
 use store::hlc::Hlc;
 use store::record::Object;
+use store::replica::announcement::Encoded;
 use store::value::Kind;
 use tracing::{error, info, warn};
 
@@ -45,6 +47,8 @@ pub struct Coordinator {
     pub(super) reach: Reach,
     /// A node has another data plane, so the choice of usable routes is outdated.
     reach_is_stale: bool,
+    /// The [`Claims::owners_revision`] of the data plane's lists of nodes; none: they are outdated.
+    peers_revision: Option<u64>,
     pub(super) broadcast: Broadcast,
     pub(super) claims: Claims,
     pub(super) exchanges: Exchanges,
@@ -96,6 +100,7 @@ impl Coordinator {
             members: Members::default(),
             reach: Reach::new(settings.clustered),
             reach_is_stale: false,
+            peers_revision: None,
             broadcast: Broadcast::new(now, broadcast),
             claims: Claims::new(claims),
             exchanges: Exchanges::new(now, settings.aae.clone(), settings.seed),
@@ -249,8 +254,11 @@ impl Coordinator {
                 self.repaired(now, answered.changes);
                 self.exchanges.answered(now, peer, answered.reply);
             }
-            StoreDone::Announce(peer, bytes) => self.send(peer, Channel::Horizon, bytes.into()),
-            StoreDone::Hear(_, Ok(changes)) => self.repaired(now, changes),
+            StoreDone::Announce(peer, announcement) => self.announce(peer, &announcement),
+            StoreDone::Hear(_, Ok(Heard { changes, sends })) => {
+                self.repaired(now, changes);
+                sends.into_iter().for_each(|(to, bytes)| self.send(to, Channel::Horizon, bytes.into()));
+            }
             StoreDone::Hear(peer, Err(error)) => self.violation(peer, Channel::Horizon, error),
             StoreDone::Upkeep(upkeep) => self.upkeep_done(now, upkeep),
         }
@@ -269,10 +277,19 @@ impl Coordinator {
             self.outputs.push_back(Output::Object(object));
         }
         if let Some(announcement) = upkeep.announcement {
-            let announcement = Bytes::from(announcement);
             let linked: Vec<_> = self.members.linked().collect();
-            linked.into_iter().for_each(|peer| self.send(peer, Channel::Horizon, announcement.clone()));
+            linked.into_iter().for_each(|peer| self.announce(peer, &announcement));
         }
+        if let Some((to, question)) = upkeep.question {
+            self.send(to, Channel::Horizon, question.into());
+        }
+    }
+
+    fn announce(&mut self, to: NodeId, announcement: &Encoded) {
+        let member = self.members.get(to).and_then(|row| row.member.as_ref());
+        let is_current = member.is_some_and(|it| it.identity.about.protocol.1 >= BRIEFS_PROTOCOL);
+        let bytes = if is_current { &announcement.current } else { &announcement.released };
+        self.send(to, Channel::Horizon, Bytes::copy_from_slice(bytes));
     }
 
     fn send(&mut self, to: NodeId, channel: Channel, bytes: Bytes) {
@@ -483,6 +500,7 @@ impl Coordinator {
 
     /// Decides which nodes' routes are used.
     fn follow_reach(&mut self, now: Instant) {
+        self.peers_revision = None;
         let is_joined = self.joining.is_done();
         let healed = self.reach.apply(now, self.settings.node, &self.members, &mut self.claims, is_joined);
         for (node, apart) in healed {
@@ -494,6 +512,10 @@ impl Coordinator {
 
     /// Sends the data plane its lists of usable and watched nodes if they changed.
     fn send_peers(&mut self) {
+        let revision = self.claims.owners_revision();
+        if self.peers_revision.replace(revision) == Some(revision) {
+            return;
+        }
         let known = Known { own: self.settings.node, members: &self.members, claims: &self.claims };
         self.outputs.extend(self.reach.new_used(known).map(Output::Peers));
         self.outputs.extend(self.reach.new_watched(known).map(Output::Watch));
@@ -543,6 +565,12 @@ impl Coordinator {
 
     fn join(&mut self, now: Instant) {
         if self.joining.is_done() {
+            return;
+        }
+        let awaited = self.joining.awaited().and_then(|node| Some((node, self.members.get(node)?)));
+        let awaited =
+            awaited.filter(|(_, row)| row.is_alive()).map(|(node, row)| self.progress(now, node, row));
+        if awaited.is_some_and(|progress| self.joining.still_waits(now, &progress)) {
             return;
         }
         let alive = self.members.alive().map(|(node, row)| self.progress(now, node, row));

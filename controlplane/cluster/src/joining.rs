@@ -95,6 +95,19 @@ impl Joining {
         self.waiting.is_none()
     }
 
+    /// The member whose state is awaited first.
+    pub fn awaited(&self) -> Option<NodeId> {
+        match self.waiting()? {
+            Waiting::Link(node) | Waiting::Objects(node) | Waiting::Claims(node) => Some(node),
+            Waiting::DataPlane | Waiting::Members => None,
+        }
+    }
+
+    /// Takes the progress of [`Joining::awaited`]. True: a look at all members would change nothing yet.
+    pub fn still_waits(&self, now: Instant, member: &Progress) -> bool {
+        member.waits().map(|(what, _)| what) == self.waiting() && self.deadline().is_some_and(|at| now < at)
+    }
+
     /// Updates the state from the members' progress. True when joining has just ended.
     pub fn look(&mut self, now: Instant, members: &[Progress]) -> bool {
         if self.is_done() {

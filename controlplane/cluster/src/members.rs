@@ -116,6 +116,10 @@ impl Members {
         self.rows.iter().map(|(node, row)| (*node, row))
     }
 
+    pub fn get(&self, node: NodeId) -> Option<&Row> {
+        self.rows.get(&node)
+    }
+
     /// It is a member, in any state.
     pub fn knows(&self, node: NodeId) -> bool {
         self.rows.get(&node).is_some_and(|row| row.member.is_some())

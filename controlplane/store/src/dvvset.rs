@@ -18,7 +18,6 @@
 //! which is what [`Actor::epoch`] is for; two values under one dot are settled alike everywhere all the same:
 //! the greater one stays.
 
-use base::ids::NODES_MAX;
 use std::cmp::Ordering;
 use std::fmt;
 
@@ -258,7 +257,7 @@ impl fmt::Display for Actor {
 /// of one or two of them.
 pub const LIVES_MAX: usize = 8;
 /// Most actors of a history, the latest ones.
-pub const ENTRIES_MAX: usize = NODES_MAX;
+pub const ENTRIES_MAX: usize = 256;
 
 #[cfg(test)]
 mod tests {

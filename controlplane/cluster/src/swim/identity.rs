@@ -367,6 +367,8 @@ const FLAG_LEAVING: u8 = 1;
 const ROLES_SHIFT: u8 = 1;
 /// The lowest and highest protocol version that this build speaks. 0.1.0 speaks 1 to 4.
 pub const PROTOCOL: (u16, u16) = (4, 5);
+/// The first version with brief announcements of the store's horizon.
+pub const BRIEFS_PROTOCOL: u16 = 5;
 /// The first version with partitions and detours.
 pub const PARTITIONS_PROTOCOL: u16 = 5;
 /// The first version in which a full cluster tells a node that it is refused.

@@ -7,8 +7,9 @@ use crate::db::worker::{Changes, Worker};
 use crate::db::{quarantine, sums};
 use crate::hlc::Hlc;
 use crate::record::Object;
+use crate::replica::announcement::{Encoded, Received};
 use crate::replica::hashtree::{Digest, HashTree, SHARDS, bucket_of};
-use crate::replica::horizon::{Announcement, Stale, Stamps};
+use crate::replica::horizon::{Stale, Stamps};
 use base::binary::RecordError;
 use base::ids::NodeId;
 use std::collections::BTreeMap;
@@ -17,22 +18,30 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 use tracing::{error, info, warn};
 
+/// The result of an announcement.
+#[derive(Debug)]
+pub struct Heard {
+    pub changes: Changes,
+    /// Announcements to send, with their receivers.
+    pub sends: Vec<(NodeId, Vec<u8>)>,
+}
+
 impl Worker {
     /// The announcement for a node that has just connected.
-    pub fn announcement(&mut self) -> Vec<u8> {
+    pub fn announcement(&mut self, to: NodeId) -> Encoded {
         self.note_contact();
         self.store_horizon();
-        self.horizon.state().encode()
+        self.horizon.greeting(to)
     }
 
     /// Takes another node's announcement.
-    pub fn heard(&mut self, peer: NodeId, announcement: &[u8]) -> Result<Changes, RecordError> {
-        let announcement = Announcement::decode(announcement)?;
+    pub fn heard(&mut self, peer: NodeId, announcement: &[u8]) -> Result<Heard, RecordError> {
+        let received = Received::decode(announcement)?;
         self.note_contact();
-        self.horizon.heard(peer, &announcement, self.stamp_now());
+        let sends = self.horizon.receive(peer, &received, self.stamp_now());
         // A stale node logs the reason itself.
-        let _ = self.adopt_horizons(&announcement.horizons);
-        Ok(self.take_changes())
+        let _ = self.adopt_horizons(&received.announcement.horizons);
+        Ok(Heard { changes: self.take_changes(), sends })
     }
 
     /// Adds members. They stay members until they are forgotten.
@@ -78,7 +87,7 @@ impl Worker {
         }
         let wall_ms = self.wall_ms();
         self.horizon.hurry(self.tombstones.is_crowded());
-        let before = self.horizon.clone();
+        let before = self.horizon.checkpoint();
         self.horizon.tick(self.clock, wall_ms);
         if !self.horizon.is_fresh() {
             let horizons = self.due(wall_ms, &self.horizon.safe().map(|safe| safe.min(Hlc::at(wall_ms))));
@@ -89,7 +98,7 @@ impl Worker {
         }
         if self.horizon.row().is_some() && !self.store_horizon() {
             // Unsaved marks must not be announced.
-            self.horizon = before;
+            self.horizon.roll_back(before);
         }
         self.follow_horizons();
         // A node that never had members needs no horizon: its deleted values exist nowhere else.
@@ -149,10 +158,10 @@ impl Worker {
                 }
             }
         }
-        let before = self.horizon.clone();
+        let before = self.horizon.checkpoint();
         rising.iter().for_each(|shard| self.horizon.adopt(*shard, horizons[*shard]));
         if !self.try_commit(vec![], digests) {
-            self.horizon = before;
+            self.horizon.roll_back(before);
         }
         self.follow_horizons();
     }
@@ -166,7 +175,7 @@ impl Worker {
             return 0;
         }
         let (mut writes, mut digests) = (Vec::new(), BTreeMap::<u16, Digest>::new());
-        let before = self.horizon.clone();
+        let before = self.horizon.checkpoint();
         for (_, place) in &dead {
             let Ok(Some(record)) = self.engine.get(place) else { continue };
             writes.push(Write::Gone { place: *place });
@@ -181,7 +190,7 @@ impl Worker {
             }
         }
         if !self.try_commit(writes, digests) {
-            self.horizon = before;
+            self.horizon.roll_back(before);
             return 0;
         }
         dead.iter().for_each(|(stamp, place)| self.tombstones.remove(*place, *stamp));

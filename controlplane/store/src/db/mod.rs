@@ -38,6 +38,7 @@ mod tombstones;
 mod upkeep;
 pub mod worker;
 
+pub use collect::Heard;
 pub use env::MapBytes;
 pub use error::{OpenError, StoreError, advice};
 pub use open::{Loaded, Sources};

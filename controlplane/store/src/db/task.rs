@@ -1,10 +1,12 @@
 //! Tasks for the store, and their results.
 
+use crate::db::collect::Heard;
 use crate::db::error::StoreError;
 use crate::db::sync::{Answered, Stepped};
 use crate::db::upkeep::Upkeep;
 use crate::db::worker::{Changes, Worker};
 use crate::record::Object;
+use crate::replica::announcement::Encoded;
 use crate::replica::exchange::{Exchange, Next};
 use crate::replica::message::Message;
 use crate::value::Kind;
@@ -47,8 +49,8 @@ pub enum StoreDone {
     /// The first or a later step of our exchange of this round; none: the task was not run.
     Step(u64, Option<(Box<Exchange>, Stepped)>),
     Answer(NodeId, Answered),
-    Announce(NodeId, Vec<u8>),
-    Hear(NodeId, Result<Changes, RecordError>),
+    Announce(NodeId, Encoded),
+    Hear(NodeId, Result<Heard, RecordError>),
     Upkeep(Upkeep),
     Nothing,
 }
@@ -84,7 +86,7 @@ impl StoreTask {
                 StoreDone::Step(round, Some((exchange, stepped)))
             }
             Self::Answer { peer, message } => StoreDone::Answer(peer, worker.exchange_answer(peer, message)),
-            Self::Announce { peer } => StoreDone::Announce(peer, worker.announcement()),
+            Self::Announce { peer } => StoreDone::Announce(peer, worker.announcement(peer)),
             Self::Hear { peer, announcement } => StoreDone::Hear(peer, worker.heard(peer, &announcement)),
             Self::Upkeep { cluster_ms } => StoreDone::Upkeep(worker.upkeep(cluster_ms)),
             Self::Members(nodes) => {

@@ -1,6 +1,8 @@
 //! The regular work of the store.
 
 use crate::db::worker::{Changes, Worker};
+use crate::replica::announcement::Encoded;
+use base::ids::NodeId;
 
 /// The result of upkeep.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -8,7 +10,9 @@ pub struct Upkeep {
     /// Objects that were settled are to be sent to the other nodes.
     pub changes: Changes,
     /// To be sent to every connected node over the horizon's channel.
-    pub announcement: Option<Vec<u8>>,
+    pub announcement: Option<Encoded>,
+    /// To be sent to this node over the same channel.
+    pub question: Option<(NodeId, Vec<u8>)>,
     /// More deletions are due, so the next upkeep should come soon.
     pub has_more: bool,
 }
@@ -28,7 +32,7 @@ impl Worker {
             self.stamp_anew();
         }
         let has_more = self.collect();
-        let announcement = self.horizon.announcement().map(|announcement| announcement.encode());
-        Upkeep { changes: self.take_changes(), announcement, has_more }
+        let (announcement, question) = (self.horizon.announcement(), self.horizon.question());
+        Upkeep { changes: self.take_changes(), announcement, question, has_more }
     }
 }

@@ -23,13 +23,15 @@
 //! horizon waits until every mark is later than that.
 //!
 //! Invariants: horizons never decrease; marks and promises are stored before they are announced; a horizon is
-//! computed from the marks of all members.
+//! computed from the marks of all members; marks stand still while a peer may know a member that this node
+//! does not.
 
 use crate::hlc::Hlc;
+use crate::replica::announcement::{Announcement, Encoded, Received, put_nodes, read_nodes};
 use crate::replica::hashtree::SHARDS;
 use base::binary::{Reader, RecordError, require, sealed, unsealed};
 use base::ids::{NODES_MAX, NodeId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// One stamp a shard.
@@ -46,6 +48,9 @@ pub struct Horizon {
     synced: BTreeMap<NodeId, Stamps>,
     /// Marks announced by members.
     heard: BTreeMap<NodeId, Stamps>,
+    /// Members whose lists of nodes differ from ours and have not come yet, and the one that was asked last.
+    unlisted: BTreeSet<NodeId>,
+    asked: Option<NodeId>,
     /// For a fresh node: the shards synced with each peer.
     first_syncs: BTreeMap<NodeId, u64>,
     /// Bounds of peers at the start of the last exchange with them.
@@ -82,6 +87,13 @@ struct Kept {
     counter: u64,
 }
 
+/// See [`Horizon::checkpoint`].
+pub struct Checkpoint {
+    kept: Kept,
+    dirty: bool,
+    announce: bool,
+}
+
 /// This node was away for too long: see the module documentation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
@@ -91,18 +103,6 @@ pub struct Stale {
     pub shard: usize,
     pub mark_ms: u64,
     pub horizon_ms: u64,
-}
-
-/// The stamps that nodes announce to each other.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Announcement {
-    pub marks: Stamps,
-    pub horizons: Stamps,
-    /// Its members, and since when it knows them: with a member missing the horizon would be too high.
-    pub members: BTreeMap<NodeId, Hlc>,
-    /// Nodes that were forgotten lately, and when, including those that came back; absent nodes learn of
-    /// them.
-    pub forgotten: BTreeMap<NodeId, Hlc>,
 }
 
 impl Pace {
@@ -137,6 +137,8 @@ impl Horizon {
             kept,
             synced: BTreeMap::new(),
             heard: BTreeMap::new(),
+            unlisted: BTreeSet::new(),
+            asked: None,
             first_syncs: BTreeMap::new(),
             bounds: BTreeMap::new(),
             dirty: false,
@@ -230,6 +232,7 @@ impl Horizon {
         }
         self.synced.remove(&node);
         self.heard.remove(&node);
+        self.unlisted.remove(&node);
         self.bounds.remove(&node);
         self.kept.shared.forgotten.insert(node, since);
         if self.kept.shared.forgotten.len() > NODES_MAX {
@@ -287,8 +290,44 @@ impl Horizon {
         }
     }
 
-    /// Takes an announcement of `peer`. The caller adopts its horizons.
-    pub fn heard(&mut self, peer: NodeId, announcement: &Announcement, now: Hlc) {
+    /// Takes a message of `peer`. The caller adopts its horizons. Returns messages with their receivers.
+    pub fn receive(&mut self, peer: NodeId, received: &Received, now: Hlc) -> Vec<(NodeId, Vec<u8>)> {
+        self.take_lists(peer, &received.announcement, now);
+        let mut sends = Vec::new();
+        if received.wants_answer {
+            let is_known = received.digest == Some(self.stored.digest(self.own));
+            let stored = &self.stored;
+            sends.push((
+                peer,
+                if is_known { stored.brief(self.own, Some(peer), false) } else { stored.full() },
+            ));
+        }
+        if received.digest.is_none_or(|digest| digest == self.kept.shared.digest(self.own)) {
+            self.unlisted.remove(&peer);
+            if self.is_member(peer) {
+                self.heard.insert(peer, received.announcement.marks);
+            }
+        } else if self.is_member(peer) {
+            self.unlisted.insert(peer);
+        }
+        // One at a time: the first answer usually makes the other lists equal to ours.
+        if self.asked.is_none_or(|asked| !self.unlisted.contains(&asked)) {
+            sends.extend(self.question());
+        }
+        sends
+    }
+
+    /// Asks the next member whose lists are missing. Call it from time to time too, since messages get lost.
+    pub fn question(&mut self) -> Option<(NodeId, Vec<u8>)> {
+        let later = self.unlisted.iter().find(|node| Some(**node) > self.asked);
+        self.asked = later.or(self.unlisted.first()).copied();
+        // Only stored marks may be announced, but the lists are compared with the latest ones.
+        let Announcement { marks, horizons, .. } = self.stored;
+        let latest = || Announcement { marks, horizons, ..self.kept.shared.clone() };
+        self.asked.map(|to| (to, latest().brief(self.own, Some(to), true)))
+    }
+
+    fn take_lists(&mut self, peer: NodeId, announcement: &Announcement, now: Hlc) {
         self.met(peer, now);
         // A restored disk may not know that its node had joined before, but other nodes do.
         let known_since = match announcement.forgotten.contains_key(&self.own) {
@@ -306,9 +345,6 @@ impl Horizon {
                 self.met(*node, *met);
             }
         }
-        if self.is_member(peer) {
-            self.heard.insert(peer, announcement.marks);
-        }
     }
 
     /// Advances the promise and the marks. `last`: the greatest stamp issued or received.
@@ -318,14 +354,12 @@ impl Horizon {
             self.kept.promise = promise;
             self.dirty = true;
         }
-        if !self.has_marks() {
+        if !self.has_marks() || !self.unlisted.is_empty() {
             return;
         }
-        for shard in 0..SHARDS {
-            let peers = self.kept.shared.members.keys();
-            let synced =
-                peers.map(|peer| self.synced.get(peer).map_or(Hlc::default(), |stamps| stamps[shard]));
-            let mark = self.quantized(synced.min().unwrap_or(self.kept.promise));
+        let synced = self.least_of_members(&self.synced).unwrap_or([self.kept.promise; SHARDS]);
+        for (shard, synced) in synced.into_iter().enumerate() {
+            let mark = self.quantized(synced);
             if mark > self.kept.shared.marks[shard] {
                 self.kept.shared.marks[shard] = mark;
                 (self.dirty, self.announce) = (true, true);
@@ -335,16 +369,21 @@ impl Horizon {
 
     /// The highest horizon of each shard that the marks of all members allow.
     pub fn safe(&self) -> Stamps {
+        let heard = self.least_of_members(&self.heard).unwrap_or(self.kept.shared.marks);
         std::array::from_fn(|shard| {
-            let members = self.kept.shared.members.keys();
-            let heard = members.map(|peer| self.heard.get(peer).map_or(Hlc::default(), |marks| marks[shard]));
-            let mark = heard.fold(self.kept.shared.marks[shard], Hlc::min);
+            let mark = heard[shard].min(self.kept.shared.marks[shard]);
             if mark < self.kept.held_until || !self.has_marks() {
                 return self.kept.shared.horizons[shard];
             }
             let safe = Hlc::at(mark.wall_ms().saturating_sub(self.pace.allowance_ms));
             self.quantized(safe).max(self.kept.shared.horizons[shard])
         })
+    }
+
+    /// For each shard, the least stamp of all members; a member without stamps has 0. None: no members.
+    fn least_of_members(&self, stamps: &BTreeMap<NodeId, Stamps>) -> Option<Stamps> {
+        let all = self.kept.shared.members.keys().map(|node| stamps.get(node).unwrap_or(&[Hlc(0); SHARDS]));
+        all.copied().reduce(|least, next| std::array::from_fn(|shard| least[shard].min(next[shard])))
     }
 
     /// The grace period of deletions before this stamp is over.
@@ -414,13 +453,22 @@ impl Horizon {
         self.dirty.then(|| self.kept.encode())
     }
 
+    /// The state to go back to if a change cannot be stored.
+    pub fn checkpoint(&self) -> Checkpoint {
+        Checkpoint { kept: self.kept.clone(), dirty: self.dirty, announce: self.announce }
+    }
+
+    pub fn roll_back(&mut self, Checkpoint { kept, dirty, announce }: Checkpoint) {
+        (self.kept, self.dirty, self.announce) = (kept, dirty, announce);
+    }
+
     pub fn stored(&mut self) {
         self.dirty = false;
         self.stored = self.kept.shared.clone();
     }
 
     /// The announcement for all members; none: nothing new is stored.
-    pub fn announcement(&mut self) -> Option<Announcement> {
+    pub fn announcement(&mut self) -> Option<Encoded> {
         if !std::mem::take(&mut self.announce) {
             return None;
         }
@@ -428,12 +476,12 @@ impl Horizon {
             self.announce = true;
             return None;
         }
-        Some(self.state())
+        Some(self.stored.encoded(self.own, None))
     }
 
     /// The current announcement, for a node that has just connected.
-    pub fn state(&self) -> Announcement {
-        self.stored.clone()
+    pub fn greeting(&self, to: NodeId) -> Encoded {
+        self.stored.encoded(self.own, Some(to))
     }
 
     fn quantized(&self, stamp: Hlc) -> Hlc {
@@ -463,8 +511,8 @@ impl Default for Kept {
 
 impl Kept {
     /// `"SBF" version u8 │ fresh u8 │ promise u64 │ held until u64 │ counter u64 │ 64 × mark u64
-    /// │ 64 × horizon u64 │ 64 × unseen u64 │ members │ forgotten │ checksum [16]`, little-endian; nodes are
-    /// `count u16 │ count × ( node [16] │ stamp u64 )`, sorted.
+    /// │ 64 × horizon u64 │ 64 × unseen u64 │ members │ forgotten │ checksum [16]`, little-endian, with
+    /// nodes as in an [announcement](super::announcement).
     fn encode(&self) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
         out.push(self.fresh.into());
@@ -492,31 +540,6 @@ impl Kept {
     }
 }
 
-impl Announcement {
-    /// `version u8 = 1 │ 64 × mark u64 │ 64 × horizon u64 │ members │ forgotten`, little-endian, with nodes
-    /// as in [`Kept::encode`].
-    pub fn encode(&self) -> Vec<u8> {
-        let mut out = vec![ANNOUNCEMENT_VERSION];
-        put_stamps(&mut out, &self.marks);
-        put_stamps(&mut out, &self.horizons);
-        put_nodes(&mut out, &self.members);
-        put_nodes(&mut out, &self.forgotten);
-        out
-    }
-
-    pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
-        let mut reader = Reader(bytes);
-        if reader.byte()? != ANNOUNCEMENT_VERSION {
-            return Err(RecordError::Version);
-        }
-        let (marks, horizons) = (read_stamps(&mut reader)?, read_stamps(&mut reader)?);
-        let (members, forgotten) = (read_nodes(&mut reader)?, read_nodes(&mut reader)?);
-        let announcement = Self { marks, horizons, members, forgotten };
-        require(reader.0.is_empty(), "bytes after the end")?;
-        Ok(announcement)
-    }
-}
-
 pub(super) fn put_stamps(out: &mut Vec<u8>, stamps: &Stamps) {
     stamps.iter().for_each(|stamp| out.extend_from_slice(&stamp.0.to_le_bytes()));
 }
@@ -529,37 +552,14 @@ pub(super) fn read_stamps(reader: &mut Reader<'_>) -> Result<Stamps, RecordError
     Ok(stamps)
 }
 
-fn put_nodes(out: &mut Vec<u8>, nodes: &BTreeMap<NodeId, Hlc>) {
-    out.extend_from_slice(&(nodes.len() as u16).to_le_bytes());
-    for (node, stamp) in nodes {
-        out.extend_from_slice(&node.0);
-        out.extend_from_slice(&stamp.0.to_le_bytes());
-    }
-}
-
-fn read_nodes(reader: &mut Reader<'_>) -> Result<BTreeMap<NodeId, Hlc>, RecordError> {
-    let count = usize::from(reader.u16()?);
-    require(count <= NODES_MAX, "too many nodes")?;
-    let mut nodes = BTreeMap::new();
-    for _ in 0..count {
-        let (node, stamp) = (NodeId(reader.array()?), Hlc(reader.u64()?));
-        require(nodes.last_key_value().is_none_or(|(last, _)| *last < node), "order of nodes")?;
-        nodes.insert(node, stamp);
-    }
-    Ok(nodes)
-}
-
 /// "SBF" and the version of the form.
 const MAGIC: [u8; 4] = *b"SBF\x02";
-const ANNOUNCEMENT_VERSION: u8 = 1;
 /// Largest allowance for clock errors and delayed messages.
 const ALLOWANCE_MS_MAX: u64 = 300_000;
 /// Quanta of one grace, and the longest one.
 const QUANTA: u64 = 24;
 const QUANTUM_MS_MAX: u64 = 3_600_000;
 const HURRIED_QUANTUM_MS: u64 = 15_000;
-
-const _: () = assert!(NODES_MAX <= u16::MAX as usize);
 
 #[cfg(test)]
 mod tests;

@@ -5,6 +5,7 @@
 //! exchange ◀─ message ─▶ exchange of another node; both sides work on `objects`, which the store implements
 //! ```
 
+pub mod announcement;
 pub mod exchange;
 pub mod hashtree;
 pub mod horizon;

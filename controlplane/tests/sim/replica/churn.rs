@@ -119,9 +119,22 @@ impl Cluster {
             if self.present > 1 {
                 self.exchange(one, (one + 1) % self.present);
             }
-            let (id, announcement) = (self.id(one), self.nodes[one].1.announcement());
             for other in (0..self.present).filter(|other| *other != one) {
-                assert!(!self.nodes[other].1.heard(id, &announcement).unwrap().reset);
+                let receiver = self.id(other);
+                let announcement = self.nodes[one].1.announcement(receiver).current;
+                self.tell(one, other, &announcement);
+            }
+        }
+    }
+
+    /// Delivers an announcement, and those that it causes.
+    fn tell(&mut self, from: usize, to: usize, announcement: &[u8]) {
+        let sender = self.id(from);
+        let heard = self.nodes[to].1.heard(sender, announcement).unwrap();
+        assert!(!heard.changes.reset);
+        for (receiver, announcement) in heard.sends {
+            if let Some(next) = (0..self.present).find(|node| self.id(*node) == receiver) {
+                self.tell(to, next, &announcement);
             }
         }
     }

@@ -353,9 +353,10 @@ impl Cluster {
         if from == to || self.nodes[from].forgotten || self.nodes[to].forgotten {
             return;
         }
-        let (id, announcement) = (self.nodes[from].id(), self.nodes[from].worker.announcement());
+        let (id, receiver) = (self.nodes[from].id(), self.nodes[to].id());
+        let announcement = self.nodes[from].worker.announcement(receiver).released;
         [from, to].iter().for_each(|node| self.nodes[*node].met = true);
-        let changes = self.nodes[to].worker.heard(id, &announcement).expect("our own bytes");
+        let changes = self.nodes[to].worker.heard(id, &announcement).expect("our own bytes").changes;
         self.note_reset(to, changes.reset);
     }
 

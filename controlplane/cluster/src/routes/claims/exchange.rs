@@ -29,7 +29,11 @@ impl Claims {
         if let Some(part) = self.own().introduction() {
             self.send(node, Message::Part(part).encode().into());
         }
-        self.send_heads(node, false);
+        // The peer gets the other maps from their owners. All heads on each link would make a join cost the
+        // square of the cluster's size.
+        let peers = &self.exchange.peers;
+        let heads = self.heads(|owner| owner == node || !peers.contains_key(&owner));
+        self.send(node, Message::Heads { ask: false, heads }.encode().into());
     }
 
     pub fn peer_down(&mut self, node: NodeId) {
@@ -46,7 +50,8 @@ impl Claims {
         self.exchange.peers.contains_key(&node)
     }
 
-    /// True when all claims that the peer had when it connected are known here.
+    /// True when all claims that the peer named when it connected are known here: its own, and those of the
+    /// nodes that it had no link to.
     pub fn is_synced_with(&self, node: NodeId) -> bool {
         let Some(peer) = self.exchange.peers.get(&node) else { return false };
         let owes = |head: &Head| self.known(head.owner).is_some_and(|id| self.owner(id).is_behind(head));
@@ -100,7 +105,8 @@ impl Claims {
         if self.exchange.tick_at.is_none_or(|at| now < at) {
             return;
         }
-        self.exchange.tick_at = Some(now + self.settings.tick);
+        let periods = self.by_node.len().div_ceil(TICK_HEADS) as u32;
+        self.exchange.tick_at = Some(now + self.settings.tick * periods);
         if let Some(node) = self.next_peer() {
             self.exchange.last_ticked = Some(node);
             self.send_heads(node, true);
@@ -118,8 +124,8 @@ impl Claims {
     /// Requests the map of a new node, from itself or, if it is not linked, from another peer.
     pub(crate) fn ask_about(&mut self, node: NodeId) {
         let peer = if self.exchange.peers.contains_key(&node) { Some(node) } else { self.next_peer() };
-        if let Some(peer) = peer {
-            self.send_heads(peer, true);
+        if let Some((peer, id)) = peer.zip(self.known(node)) {
+            self.send_pull(peer, id);
         }
     }
 
@@ -156,7 +162,7 @@ impl Claims {
             }
         }
         let is_shareable = |id: &u16| !self.owner(*id).gone && self.owner(*id).is_complete();
-        newer_here |= self.by_node.values().any(|id| !named.contains(id) && is_shareable(id));
+        newer_here |= ask && self.by_node.values().any(|id| !named.contains(id) && is_shareable(id));
         if let Some(peer) = self.exchange.peers.get_mut(&from)
             && !peer.heads_seen
         {
@@ -227,12 +233,14 @@ impl Claims {
             return;
         }
         owner.begin(head.life, head.epoch);
+        self.owners_revision += 1;
         if head.epoch.is_none() {
             self.outputs.push_back(Output::OwnerGone { node: head.owner });
         }
     }
 
     fn report_owner(&mut self, id: u16) {
+        self.owners_revision += 1;
         let owner = self.owner(id);
         if let Some(epoch) = owner.head.epoch {
             let (node, about) = (owner.head.owner, owner.about.clone());
@@ -269,19 +277,25 @@ impl Claims {
         while self.exchange.pulls.len() < PULLS_MAX
             && let Some((id, peer)) = self.exchange.wanted.pop_first()
         {
-            let head = self.owner(id).head;
-            let pull =
-                Pull { owner: head.owner, life: head.life, from: head.version, collected: head.collected };
-            self.counts.pulls += 1;
             self.exchange.pulls.insert(id, (peer, now));
-            self.send(peer, Message::Pull(pull).encode().into());
+            self.send_pull(peer, id);
         }
     }
 
+    fn send_pull(&mut self, to: NodeId, id: u16) {
+        let head = self.owner(id).head;
+        let pull = Pull { owner: head.owner, life: head.life, from: head.version, collected: head.collected };
+        self.counts.pulls += 1;
+        self.send(to, Message::Pull(pull).encode().into());
+    }
+
     fn send_heads(&mut self, to: NodeId, ask: bool) {
-        let owners = self.by_node.values().map(|id| self.owner(*id));
-        let heads = owners.filter(|owner| !owner.gone && owner.is_begun()).map(Owner::public_head).collect();
-        self.send(to, Message::Heads { ask, heads }.encode().into());
+        self.send(to, Message::Heads { ask, heads: self.heads(|_| true) }.encode().into());
+    }
+
+    fn heads(&self, is_wanted: impl Fn(NodeId) -> bool) -> Vec<Head> {
+        let owners = self.by_node.iter().filter(|(node, _)| is_wanted(**node)).map(|(_, id)| self.owner(*id));
+        owners.filter(|owner| !owner.gone && owner.is_begun()).map(Owner::public_head).collect()
     }
 
     fn send_all(&mut self, message: &Message) {
@@ -300,3 +314,5 @@ impl Claims {
 
 /// Most parts of one broadcast; peers pull further ones.
 const BROADCAST_PARTS_MAX: usize = 4;
+/// With more maps than this, heads are sent less often, so that the bytes of a second stay the same.
+const TICK_HEADS: usize = 64;

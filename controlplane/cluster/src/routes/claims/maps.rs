@@ -39,6 +39,7 @@ pub struct Claims {
     pub(super) outputs: VecDeque<Output>,
     /// Number of reported routes of other nodes.
     pub(super) shown: usize,
+    pub(super) owners_revision: u64,
     pub(super) counts: Counts,
 }
 
@@ -108,6 +109,7 @@ impl Claims {
             exchange: Pulls::default(),
             outputs: VecDeque::new(),
             shown: 0,
+            owners_revision: 0,
             counts: Counts::default(),
         }
     }
@@ -133,6 +135,11 @@ impl Claims {
     /// The data plane of `node`, as reported by [`Output::Owner`].
     pub fn owner_of(&self, node: NodeId) -> Option<(BootEpoch, &About)> {
         self.owner(self.known(node)?).data_plane()
+    }
+
+    /// Rises when any node's data plane or incarnation changes.
+    pub fn owners_revision(&self) -> u64 {
+        self.owners_revision
     }
 
     /// The control plane incarnation that the node's map comes from, if there is a map.

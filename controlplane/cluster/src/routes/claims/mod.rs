@@ -66,6 +66,7 @@ impl Claims {
         let had = owner.head.epoch.is_some();
         owner.drop_map();
         (owner.live, owner.gone) = (false, true);
+        self.owners_revision += 1;
         self.exchange.forget(id);
         if had {
             self.outputs.push_back(Output::OwnerGone { node });

@@ -88,6 +88,7 @@ impl Claims {
 
     /// Begins a new incarnation of this node's map, greater than all earlier ones.
     pub(super) fn new_life(&mut self, epoch: Option<BootEpoch>) {
+        self.owners_revision += 1;
         self.life = Life { control: self.life.control, count: self.life.count.saturating_add(1) };
         let life = self.life;
         let own = self.own_mut();

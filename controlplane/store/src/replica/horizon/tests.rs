@@ -21,6 +21,20 @@ fn of(own: NodeId, others: &[NodeId]) -> Horizon {
     horizon
 }
 
+impl Horizon {
+    fn heard(&mut self, peer: NodeId, announcement: &Announcement, now: Hlc) {
+        assert_eq!(self.receive(peer, &Received::decode(&announcement.full()).unwrap(), now), []);
+    }
+
+    fn take(&mut self, peer: NodeId, bytes: &[u8]) -> Vec<(NodeId, Vec<u8>)> {
+        self.receive(peer, &Received::decode(bytes).unwrap(), Hlc::at(T))
+    }
+}
+
+fn many(count: usize) -> Vec<NodeId> {
+    (0..count as u128).map(|number| NodeId((number + 1).to_be_bytes())).collect()
+}
+
 fn marked(minutes: u64) -> Announcement {
     let marks = [Hlc::at(minutes * MINUTE_MS); SHARDS];
     let (members, forgotten) = (BTreeMap::new(), BTreeMap::new());
@@ -62,10 +76,10 @@ fn who_was_away_is_told_whom_the_others_have_forgotten() {
     let (mut away, mut other) = (of(A, &[B, C]), of(B, &[A, C]));
     other.forget(C, Hlc::at(T));
     other.stored();
-    away.heard(B, &other.state(), Hlc::at(T));
+    away.heard(B, &other.stored, Hlc::at(T));
     assert!(away.is_member(B) && !away.is_member(C));
     away.met(C, Hlc::at(T + 1));
-    away.heard(B, &other.state(), Hlc::at(T + 2));
+    away.heard(B, &other.stored, Hlc::at(T + 2));
     assert!(away.is_member(C), "it has come back since");
 }
 
@@ -134,7 +148,7 @@ fn an_old_copy_learns_from_others_since_when_they_know_its_node() {
     other.forget(A, minutes(300));
     other.met(A, minutes(400));
     other.stored();
-    assert!(other.is_member(A) && other.state().forgotten.contains_key(&A));
+    assert!(other.is_member(A) && other.stored.forgotten.contains_key(&A));
 }
 
 #[test]
@@ -146,9 +160,9 @@ fn nothing_is_announced_before_it_is_stored() {
     assert!(horizon.announcement().is_none());
     let row = horizon.row().unwrap();
     horizon.stored();
-    let announced = horizon.announcement().unwrap();
+    let announced = Received::decode(&horizon.announcement().unwrap().current).unwrap().announcement;
     assert_eq!(announced.marks, [Hlc::at(400 * MINUTE_MS); SHARDS]);
-    assert_eq!(Announcement::decode(&announced.encode()), Ok(announced));
+    assert_eq!(announced, horizon.stored);
     let again = Horizon::new(A, pace(), Some(&row)).unwrap();
     assert_eq!(again.row(), None);
     assert_eq!(again.kept, horizon.kept);
@@ -186,12 +200,41 @@ fn so_many_nodes_that_were_forgotten_are_remembered_the_last_ones() {
     assert!(Horizon::new(A, pace(), Some(&horizon.row().unwrap())).is_ok(), "its row reads back");
 }
 
+#[test]
+fn equal_lists_of_many_nodes_are_not_sent() {
+    let (mut one, mut other) = (of(A, &many(300)), of(B, &many(300)));
+    other.met(A, Hlc::at(1));
+    other.stored();
+    let greeting = other.greeting(A);
+    assert!(greeting.current.len() < 1_100);
+    assert_eq!(one.take(B, &greeting.current), []);
+    assert!(one.heard.contains_key(&B) && one.question().is_none());
+    assert_eq!(Received::decode(&greeting.released).unwrap().announcement.members.len(), 256);
+}
+
+#[test]
+fn marks_stand_still_until_the_lists_of_a_peer_are_known() {
+    let (mut new, mut old) =
+        (of(A, &[B, C]), [B, C].map(|own| of(own, &[&many(20)[..], &[A, B, C]].concat())));
+    old.iter_mut().for_each(Horizon::stored);
+    let [(B, question)] = &new.take(B, &old[0].greeting(A).current)[..] else { panic!("B is asked") };
+    assert_eq!(new.take(C, &old[1].greeting(A).current), [], "one at a time");
+    synced(&mut new, 500);
+    assert!(new.marks()[0] == Hlc::default() && new.heard.is_empty());
+
+    let [(C, question)] = &new.take(B, &old[0].take(A, question)[0].1)[..] else { panic!("C is asked") };
+    assert!(many(20).into_iter().all(|node| new.is_member(node)));
+    let [(A, answer)] = &old[1].take(A, question)[..] else { panic!("C answers") };
+    assert!(Received::decode(answer).unwrap().digest.is_some(), "the lists are equal by now");
+    assert!(new.take(C, answer).is_empty() && new.question().is_none() && new.heard.len() == 2);
+}
+
 proptest! {
     #[test]
     fn bytes_of_any_origin_are_answered(bytes in proptest::collection::vec(any::<u8>(), 0..1_200)) {
         let bytes = [vec![1], bytes].concat();
-        if let Ok(announcement) = Announcement::decode(&bytes) {
-            prop_assert_eq!(announcement.encode(), bytes.clone());
+        if let Ok(received) = Received::decode(&bytes) {
+            prop_assert_eq!(received.announcement.full(), bytes.clone());
         }
         prop_assert!(Horizon::new(A, pace(), Some(&bytes)).is_err());
     }
