@@ -35,15 +35,17 @@ impl Detours {
         let kept = |node: &NodeId| (*node, self.troubled.get(node).copied().flatten().filter(holds));
         self.troubled = troubled.iter().map(kept).collect();
         self.rounds += 1;
-        let others = working.iter().cycle().skip(self.rounds % working.len().max(1));
+        // The helpers change only after a pass over all troubled nodes, so that each meets every helper.
+        let pass = self.rounds / troubled.len().div_ceil(NODES_SOUGHT).max(1);
+        let others = working.iter().cycle().skip(pass % working.len().max(1));
         let others = others.take(working.len().min(HELPERS_TRIED));
-        let mut probes = Vec::new();
-        for (&node, proof) in &self.troubled {
-            let helpers =
-                proof.iter().map(|(helper, _)| helper).chain(others.clone().filter(|_| proof.is_none()));
-            probes.extend(helpers.map(|&helper| (helper, frame(false, node, PROBE, &[]))));
-        }
-        probes
+        let kept = self.troubled.iter().filter_map(|(node, proof)| Some(((*proof)?.0, *node)));
+        let lacking = self.troubled.iter().filter(|(_, proof)| proof.is_none()).map(|(node, _)| *node);
+        let lacking: Vec<_> = lacking.collect();
+        let sought = lacking.iter().cycle().skip(self.rounds * NODES_SOUGHT % lacking.len().max(1));
+        let sought = sought.take(lacking.len().min(NODES_SOUGHT));
+        let tried = sought.flat_map(|node| others.clone().map(|helper| (*helper, *node)));
+        kept.chain(tried).map(|(helper, node)| (helper, frame(false, node, PROBE, &[]))).collect()
     }
 
     pub fn receive(&mut self, now: Instant, from: NodeId, bytes: &Bytes) -> Received {
@@ -115,6 +117,9 @@ pub const PROBE_PERIOD: Duration = Duration::from_millis(250);
 pub const STALL_TIME: Duration = Duration::from_millis(400);
 const PROOF_LIFE: Duration = Duration::from_millis(1_500);
 const HELPERS_TRIED: usize = 3;
+/// Nodes for which one round seeks a detour. In an overloaded cluster all links are troubled, and probes for
+/// all would keep it overloaded.
+const NODES_SOUGHT: usize = 2;
 const HEAD_BYTES: usize = 18;
 const PROBE: u8 = 0;
 const ECHO: u8 = 255;
@@ -146,6 +151,19 @@ mod tests {
         assert!(matches!(arrived, Received::Deliver(A, Channel::Partitions, body) if body == "hello"));
         a.follow(now + PROOF_LIFE, &[B], &[C]);
         assert!(a.helpers().is_empty());
+    }
+
+    #[test]
+    fn many_troubled_nodes_are_sought_in_turn_through_every_helper() {
+        let nodes: Vec<_> = (0..50).map(|number| NodeId([number; 16])).collect();
+        let ((troubled, working), mut detours) = (nodes.split_at(40), Detours::default());
+        let mut tried = BTreeSet::new();
+        for _ in 0..troubled.len() * working.len() / NODES_SOUGHT {
+            let probes = detours.follow(Instant::now(), troubled, working);
+            assert_eq!(probes.len(), NODES_SOUGHT * HELPERS_TRIED);
+            tried.extend(probes);
+        }
+        assert_eq!(tried.len(), troubled.len() * working.len());
     }
 
     #[test]

@@ -83,7 +83,12 @@ struct Pings {
     pong: Option<u64>,
     /// When the oldest unanswered ping was sent.
     asked_at: Option<Instant>,
-    next_at: Instant,
+    /// When the last one was sent; none: the first is due.
+    sent_at: Option<Instant>,
+    /// A frame was queued since the last one.
+    is_used: bool,
+    /// The time between two while no frame is sent.
+    idle_period: Duration,
     /// When the peer was last heard, or this process last stalled.
     heard_at: Instant,
     /// The driver is not reading, so silence proves nothing.
@@ -134,7 +139,9 @@ impl Link {
                 ping: false,
                 pong: None,
                 asked_at: None,
-                next_at: now,
+                sent_at: None,
+                is_used: false,
+                idle_period: PING_PERIOD,
                 heard_at: now,
                 reading_paused: false,
                 rtt: None,
@@ -222,7 +229,6 @@ impl Link {
         self.stage = Stage::Open(transport);
         self.is_hello_due = true;
         self.pings.heard_at = now;
-        self.pings.next_at = now;
     }
 
     /// Ends a failed handshake, with a refusal for the peer where the protocol allows one.
@@ -325,7 +331,14 @@ impl Link {
     /// # Panics
     /// When `body` is longer than [`super::channel::FRAME_BYTES_MAX`].
     pub fn send(&mut self, channel: Channel, body: Bytes) -> bool {
+        self.pings.is_used = true;
         matches!(self.stage, Stage::Open(_)) && self.goodbye.is_none() && self.queue.push(channel, body)
+    }
+
+    /// Takes the number of this node's links. Idle links are pinged less often as it grows, so that an idle
+    /// node of a large cluster costs no more than one of a small cluster.
+    pub fn set_links(&mut self, links: usize) {
+        self.pings.idle_period = PING_PERIOD * links.div_ceil(IDLE_PINGS_MAX).max(1) as u32;
     }
 
     /// Refuses the peer after the handshake; [`Link::closing_notice`] has the reason.
@@ -420,8 +433,8 @@ impl Pings {
         if self.silent_at().is_some_and(|at| at <= now) {
             return true;
         }
-        if self.next_at <= now {
-            self.next_at = now + PING_PERIOD;
+        if self.next_at() <= now {
+            (self.sent_at, self.is_used) = (Some(now), false);
             // Also while one is unanswered, so that a busy peer still hears from this node.
             self.ping = true;
             if self.asked_at.is_none() {
@@ -437,8 +450,13 @@ impl Pings {
         Some(asked_at.max(self.heard_at) + SILENCE_MAX)
     }
 
+    fn next_at(&self) -> Instant {
+        let is_idle = !self.is_used && self.asked_at.is_none();
+        self.sent_at.map_or(self.heard_at, |at| at + if is_idle { self.idle_period } else { PING_PERIOD })
+    }
+
     fn deadline(&self) -> Instant {
-        self.silent_at().map_or(self.next_at, |at| at.min(self.next_at))
+        self.silent_at().map_or(self.next_at(), |at| at.min(self.next_at()))
     }
 }
 
@@ -456,8 +474,10 @@ const CLOCK: u8 = 4;
 const STALL_MIN: Duration = Duration::from_secs(1);
 /// How long a handshake may take.
 pub const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
-/// The peer is pinged this often.
+/// A link that carries frames is pinged this often.
 pub const PING_PERIOD: Duration = Duration::from_secs(1);
+/// Pings of all idle links of a node in that period.
+const IDLE_PINGS_MAX: usize = 4;
 /// A link is given up when nothing was heard for this long although an answer is due. Longer than any pause
 /// that membership lets pass.
 pub const SILENCE_MAX: Duration = Duration::from_secs(10);

@@ -1,5 +1,6 @@
 //! The membership protocol: filters packets, runs foca and encrypts its output.
 
+mod calls;
 pub(super) mod room;
 
 use crate::swim::drop_reason::DropReason;
@@ -11,12 +12,11 @@ use crate::swim::replay::Window;
 use crate::swim::seal::Sealer;
 use crate::swim::settings::{HINT_BYTES_MAX, Settings};
 use crate::swim::timers::Timers;
-use base::backoff::Backoff;
 use bytes::Buf;
 use foca::{Codec, Foca, Header, Identity as _, Message, NoCustomBroadcast, Notification};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use uuid::Uuid;
@@ -78,6 +78,8 @@ pub struct Swim {
     sealer: Sealer,
     windows: BTreeMap<Uuid, Heard>,
     known: BTreeMap<Uuid, Member>,
+    /// foca's list at the last comparison, in its order. It spares a look-up of each member for each packet.
+    compared: Vec<Option<(Uuid, u64, u32, foca::State)>>,
     /// Forgotten identities, newest first: other nodes may still report them as down.
     forgotten: VecDeque<Identity>,
     refusal: Option<Refusal>,
@@ -100,6 +102,9 @@ pub struct Swim {
     suspicion: Duration,
     /// When suspects are notified next.
     nudge_at: Option<Instant>,
+    /// New members, each with the time of its next greeting and the number of those sent.
+    ungreeted: BTreeSet<(Instant, Uuid, u8)>,
+    greet_at: Option<Instant>,
     stall_min: Duration,
     stall_grace: Duration,
     forget_after: Duration,
@@ -160,6 +165,7 @@ impl Swim {
             sealer: Sealer::new(settings.keys, &settings.env, settings.nonce),
             windows: BTreeMap::new(),
             known: BTreeMap::new(),
+            compared: vec![],
             forgotten: VecDeque::new(),
             refusal: None,
             seeds: settings.seeds,
@@ -176,6 +182,8 @@ impl Swim {
             generation: settings.identity.generation,
             suspicion: settings.suspicion,
             nudge_at: None,
+            ungreeted: BTreeSet::new(),
+            greet_at: None,
             stall_min: settings.probe_interval / 2,
             stall_grace: settings.probe_timeout,
             forget_after: settings.forget_after,
@@ -239,6 +247,9 @@ impl Swim {
         }
         if self.nudge_at.is_some_and(|at| at <= now) {
             self.nudge();
+        }
+        if self.greet_at.is_some_and(|at| at <= now) {
+            self.greet();
         }
         self.settle();
     }
@@ -311,7 +322,7 @@ impl Swim {
 
     pub fn deadline(&self) -> Option<Instant> {
         let join = (!self.left).then_some(self.join_at);
-        self.effects.timers.deadline().into_iter().chain(join).chain(self.nudge_at).min()
+        [self.effects.timers.deadline(), join, self.nudge_at, self.greet_at].into_iter().flatten().min()
     }
 
     pub fn identity(&self) -> &Identity {
@@ -486,15 +497,6 @@ impl Swim {
         false
     }
 
-    /// Notifies suspects: every packet to them carries the suspicion.
-    fn nudge(&mut self) {
-        let suspects: Vec<_> = self.known.values().filter(|known| known.state == State::Suspect).collect();
-        self.nudge_at = (!suspects.is_empty()).then_some(self.effects.now + self.stall_grace);
-        for suspect in suspects {
-            let _ = self.foca.announce(suspect.identity.clone(), &mut self.effects);
-        }
-    }
-
     /// Updates the health score with the result of the last probe.
     fn judge_probe(&mut self) {
         if !self.effects.suspected {
@@ -502,36 +504,12 @@ impl Swim {
             return;
         }
         self.counts.probes_failed += 1;
+        self.nudge_at.get_or_insert(self.effects.now);
         // If no node was heard, the fault is probably ours. With only one other node there is no way to tell.
         let silence = self.effects.now.saturating_duration_since(self.heard_at);
         if silence > self.silence_max && self.foca.num_members() > 1 {
             self.effects.health.worse();
         }
-    }
-
-    /// Contacts seeds that are not live members and, when this node is alone, former members.
-    fn join(&mut self) {
-        let own = self.foca.identity().address;
-        let mut targets: Vec<SocketAddr> = self.seeds.iter().chain(&self.named).copied().collect();
-        if self.alone {
-            let down = self.known.values().filter(|member| member.state == State::Down);
-            targets.extend(down.map(|member| member.identity.address));
-        }
-        targets.sort_unstable();
-        targets.dedup();
-        let living: Vec<_> = self
-            .known
-            .values()
-            .filter(|it| it.state.is_alive())
-            .map(|member| member.identity.address)
-            .chain([own])
-            .collect();
-        for target in targets.into_iter().filter(|target| !living.contains(target)) {
-            let _ = self.foca.announce(Identity::unknown_at(target), &mut self.effects);
-        }
-        let pause = Backoff { first: JOIN_PAUSE_MIN, max: JOIN_PAUSE_MAX }.pause(self.join_retries);
-        self.join_at = self.effects.now + if self.alone { pause } else { JOIN_PAUSE_MAX };
-        self.join_retries = self.join_retries.saturating_add(1);
     }
 
     /// Turns foca's effects into outputs.
@@ -600,8 +578,13 @@ impl Swim {
             self.counts.rejoins += 1;
             self.outputs.push_back(Output::Rejoined);
         }
-        for seen in self.foca.iter_membership_state() {
+        self.compared.resize(self.foca.iter_membership_state().count(), None);
+        for (seen, compared) in self.foca.iter_membership_state().zip(&mut self.compared) {
             let identity = seen.id();
+            let row = (identity.node, identity.epoch, identity.generation, seen.state());
+            if compared.replace(row) == Some(row) {
+                continue;
+            }
             let state = match seen.state() {
                 _ if identity.leaving => State::Left,
                 foca::State::Alive => State::Alive,
@@ -616,6 +599,11 @@ impl Swim {
             }
             if state == State::Suspect {
                 self.nudge_at.get_or_insert(now);
+            }
+            if before.is_none() && !self.windows.contains_key(&identity.node) {
+                self.ungreeted.insert((now, identity.node, 0));
+                let soon = now + calls::GREETING_PAUSE;
+                self.greet_at = Some(self.greet_at.map_or(now, |at| at.min(soon)));
             }
             let member = Member { identity: identity.clone(), state, since: now };
             self.known.insert(identity.node, member.clone());

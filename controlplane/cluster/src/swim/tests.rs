@@ -307,6 +307,15 @@ fn a_node_from_an_old_disk_comes_back_though_others_know_a_later_life() {
 }
 
 #[test]
+fn a_starting_node_learns_a_large_cluster_in_a_moment() {
+    let mut world = World::joined(70, 1);
+    world.loss = 0.02;
+    world.boot(69);
+    world.run(Duration::from_millis(1_500));
+    assert_eq!(world.view(69).len(), 69);
+}
+
+#[test]
 fn a_crash_is_seen_by_all_within_five_seconds() {
     let mut slowest = Duration::ZERO;
     for seed in seeds() {

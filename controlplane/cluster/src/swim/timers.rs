@@ -21,13 +21,18 @@ impl Timers {
             Timer::PeriodicAnnounce(_) => (2, Uuid::nil()),
             Timer::PeriodicAnnounceDown(_) => (3, Uuid::nil()),
             Timer::PeriodicGossip(_) => (4, Uuid::nil()),
-            Timer::ChangeSuspectToDown { member_id, .. } => (5, member_id.node),
+            Timer::ChangeSuspectToDown { member_id, .. } => (SUSPICION, member_id.node),
             // Members that are down are forgotten by the sweep.
             Timer::RemoveDown(_) => return,
         };
         if key.1.is_nil() || self.0.get(&key).is_none_or(|(_, known)| *known != timer) {
             self.0.insert(key, (at, timer));
         }
+    }
+
+    /// Whether this node will declare `node` down unless it objects.
+    pub fn accuses(&self, node: Uuid) -> bool {
+        self.0.contains_key(&(SUSPICION, node))
     }
 
     pub fn deadline(&self) -> Option<Instant> {
@@ -45,3 +50,5 @@ impl Timers {
         self.0.values_mut().for_each(|(at, _)| *at += by);
     }
 }
+
+const SUSPICION: u8 = 5;

@@ -227,6 +227,7 @@ pub fn start(
         log_limiter: LogLimiter::new(1, LOG_INTERVAL),
         detoured: BTreeMap::new(),
         probe_at: None,
+        links_wanted: 0,
     };
     tokio::spawn(manager.run());
     (Links(shared), receiver)
@@ -274,6 +275,8 @@ struct Manager {
     detoured: BTreeMap<NodeId, NodeId>,
     /// None: there is no third node.
     probe_at: Option<Instant>,
+    /// The number of other live members.
+    links_wanted: usize,
 }
 
 /// A connection that is open or being made.
@@ -302,7 +305,9 @@ impl Manager {
                         let view = Arc::clone(&self.members.borrow_and_update());
                         // Other nodes refuse links from an epoch before the one that they know.
                         self.config.hello.epoch = self.config.hello.epoch.max(view.epoch);
-                        self.table.members(Instant::now(), &living(&view));
+                        let living = living(&view);
+                        self.table.members(Instant::now(), &living);
+                        self.pace_pings(living.len());
                     }
                     Err(_) => return,
                 },
@@ -333,6 +338,12 @@ impl Manager {
             }
         }
         Ok(())
+    }
+
+    fn pace_pings(&mut self, links: usize) {
+        if std::mem::replace(&mut self.links_wanted, links) != links {
+            self.connections.values().for_each(|held| lock(&held.cell.link).set_links(links));
+        }
     }
 
     async fn tend_detours(&mut self, now: Instant) -> Result<(), Stopping> {
@@ -410,7 +421,8 @@ impl Manager {
         tokio::spawn(task.run(stream));
     }
 
-    fn hold(&mut self, id: ConnectionId, link: Link, address: SocketAddr, early: bool) -> Connection {
+    fn hold(&mut self, id: ConnectionId, mut link: Link, address: SocketAddr, early: bool) -> Connection {
+        link.set_links(self.links_wanted);
         let cell = Arc::new(Cell { link: Mutex::new(link), wake: Notify::new() });
         let (order, ordered) = watch::channel(Order::Wait);
         self.connections.insert(id, Held { cell: Arc::clone(&cell), order, address, early });

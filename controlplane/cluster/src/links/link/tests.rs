@@ -375,3 +375,14 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn an_idle_link_of_a_large_cluster_is_pinged_seldom_until_it_is_used() {
+    let mut pair = Pair::open();
+    pair.ends.iter_mut().for_each(|end| end.set_links(40));
+    pair.wait(Duration::from_secs(25), &[0, 1]);
+    assert_eq!(pair.ends[0].pings.number, 3);
+    assert!(pair.ends[0].send(Channel::Partitions, Bytes::from_static(b"vote")));
+    pair.wait(Duration::from_millis(500), &[0]);
+    assert!(pair.ends[0].is_stalled(pair.now, Duration::from_millis(400)));
+}

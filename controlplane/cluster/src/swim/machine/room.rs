@@ -78,6 +78,7 @@ impl Swim {
 
     /// Removes a member that is down or has left.
     pub(super) fn remove(&mut self, node: Uuid) {
+        self.compared.clear();
         let Some(Member { identity, .. }) = self.known.remove(&node) else { return };
         // foca removes only members that are down, and may still be probing one that has left.
         let down = foca::Member::new(identity.clone(), 0, foca::State::Down);

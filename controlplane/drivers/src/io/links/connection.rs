@@ -163,14 +163,22 @@ impl Connection {
         let mut out = vec![];
         let mut written = 0;
         loop {
-            if written == out.len() {
-                out.clear();
-                written = 0;
-                let mut link = lock(&self.cell.link);
-                link.set_clock(wall_us() / 1_000);
-                link.transmit(&mut out);
-            }
-            let deadline = lock(&self.cell.link).deadline();
+            let deadline = {
+                let (mut link, now) = (lock(&self.cell.link), Instant::now());
+                // Before the output is taken, so that a ping that is due leaves with it.
+                if link.deadline().is_some_and(|at| at <= now)
+                    && let Err(end) = link.timeout(now)
+                {
+                    return end;
+                }
+                if written == out.len() {
+                    out.clear();
+                    written = 0;
+                    link.set_clock(wall_us() / 1_000);
+                    link.transmit(&mut out);
+                }
+                link.deadline()
+            };
             tokio::select! {
                 wrote = writer.write(&out[written..]), if written < out.len() => match wrote {
                     Ok(bytes) => written += bytes,
@@ -180,12 +188,7 @@ impl Connection {
                     }
                 },
                 () = self.cell.wake.notified(), if written == out.len() => {}
-                () = sleep_until(deadline) => {
-                    let timeout = lock(&self.cell.link).timeout(Instant::now());
-                    if let Err(end) = timeout {
-                        return end;
-                    }
-                }
+                () = sleep_until(deadline) => {}
             }
         }
     }
