@@ -62,6 +62,7 @@ pub enum FeedDown {
     /// The node is about to stop, but serves as usual.
     Stopping,
     /// Accept no more clients, and end a session in each `interval`. Answer with [`FeedUp::Shed`].
+    /// Callees and holders of locks stay until this comes a second time.
     Shed { interval: Duration },
     /// Send GOODBYE to all sessions. The shard has drained when its last connection is closed.
     Drain,

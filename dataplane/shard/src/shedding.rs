@@ -1,6 +1,7 @@
 //! Sends clients to other nodes at a pace: all of them before a drain, or some for a rebalance.
 //!
-//! The shard's callees and holders of locks go last, because their leaving disturbs others.
+//! Callees and holders of locks go in a second pass, because their leaving disturbs others. In a drain, that
+//! pass has its own order, which comes when all shards have finished the first.
 
 use crate::conn::Phase;
 use crate::conn::conns::Conns;
@@ -42,7 +43,8 @@ impl Shedding {
     }
 
     pub fn begin_stop(&mut self, now: Instant, interval: Duration) {
-        self.begin(now, Shed { count: u64::MAX, interval });
+        let (order, is_last_pass) = (Shed { count: u64::MAX, interval }, self.is_stop);
+        self.progress = Some(Progress { order, due: now, after: 0, is_last_pass });
         self.is_stop = true;
     }
 
@@ -76,7 +78,9 @@ impl Shedding {
                         return Some(slot);
                     }
                 }
-                None if !progress.is_last_pass => (progress.after, progress.is_last_pass) = (0, true),
+                None if !progress.is_last_pass && !self.is_stop => {
+                    (progress.after, progress.is_last_pass) = (0, true)
+                }
                 _ => {
                     self.progress = None;
                     let env = &mut router.cx.env;

@@ -1,8 +1,8 @@
 //! The stages in which a data plane ends.
 //!
 //! ```text
-//! stop:    pause ─▶ clients leave at a rate ─▶ the rest leave ─▶ exit
-//! restart:                                     all leave ─────▶ exit
+//! stop:    pause ─▶ clients leave at a rate ─▶ callees leave at that rate ─▶ the rest leave ─▶ exit
+//! restart:                                                                   all leave ─────▶ exit
 //! ```
 //! The shards begin the last stage together, because it closes the relay, which all of them need.
 
@@ -28,6 +28,7 @@ enum Stage {
     Serving,
     Pausing,
     Pacing,
+    PacingCallees,
     Ending,
     Over,
 }
@@ -111,21 +112,22 @@ impl Drain {
         match self.stage {
             Stage::Pausing if rate > 0 => {
                 tracing::info!(rate, "draining: ending so many sessions a second");
-                let interval = Duration::from_secs(self.shards as u64) / rate;
-                outputs.push_back(Output::Shards(FeedDown::Shed { interval }));
-                self.begin(Stage::Pacing, now + spread_max);
+                self.shed(Stage::Pacing, now + spread_max, outputs);
             }
-            Stage::Pausing | Stage::Pacing => self.end_all(now, outputs),
+            Stage::Pausing | Stage::Pacing | Stage::PacingCallees => self.end_all(now, outputs),
             Stage::Serving | Stage::Ending | Stage::Over => self.exit(false, outputs),
         }
     }
 
     pub fn shard_has_shed(&mut self, now: Instant, shard: ShardId, outputs: &mut VecDeque<Output>) {
-        if self.stage == Stage::Pacing {
-            self.awaited = self.awaited.without(shard);
-            if self.awaited.is_empty() {
-                self.end_all(now, outputs);
-            }
+        if !matches!(self.stage, Stage::Pacing | Stage::PacingCallees) {
+            return;
+        }
+        self.awaited = self.awaited.without(shard);
+        match (self.stage, self.until) {
+            _ if !self.awaited.is_empty() => {}
+            (Stage::Pacing, Some(until)) => self.shed(Stage::PacingCallees, until, outputs),
+            _ => self.end_all(now, outputs),
         }
     }
 
@@ -140,6 +142,12 @@ impl Drain {
         if self.stage == Stage::Ending && self.awaited.is_empty() {
             self.exit(true, outputs);
         }
+    }
+
+    fn shed(&mut self, stage: Stage, until: Instant, outputs: &mut VecDeque<Output>) {
+        let interval = Duration::from_secs(self.shards as u64) / self.settings.pace.rate;
+        outputs.push_back(Output::Shards(FeedDown::Shed { interval }));
+        self.begin(stage, until);
     }
 
     fn end_all(&mut self, now: Instant, outputs: &mut VecDeque<Output>) {

@@ -224,6 +224,9 @@ fn a_stop_pauses_and_sheds_until_all_shards_are_done_or_the_time_is_over() {
         uplink.reported(now, FeedUp::Shed { shard: ShardId(0) });
         uplink.received(now, Down::Restart);
         assert_eq!(outputs(&mut uplink), ["Shards(Shed { interval: 20ms })"]);
+        uplink.reported(now, FeedUp::Shed { shard: ShardId(1) });
+        uplink.reported(now, FeedUp::Shed { shard: ShardId(0) });
+        assert_eq!(outputs(&mut uplink), ["Shards(Shed { interval: 20ms })"], "now the callees");
         match is_in_time {
             true => uplink.reported(now, FeedUp::Shed { shard: ShardId(1) }),
             false => uplink.timeout(now + second * 3 / 4),
