@@ -108,7 +108,11 @@ fn main() -> ExitCode {
 
 /// Instructions for one message. The difference of two runs leaves the start out.
 fn instructions_each(case: &str, messages: usize) -> u64 {
-    (instructions(case, 3 * STEPS) - instructions(case, STEPS)) / (2 * STEPS * messages) as u64
+    std::thread::scope(|scope| {
+        let short = scope.spawn(|| instructions(case, STEPS));
+        let more = instructions(case, 2 * STEPS) - short.join().expect("callgrind has run");
+        more / (STEPS * messages) as u64
+    })
 }
 
 fn instructions(case: &str, steps: usize) -> u64 {
