@@ -38,12 +38,12 @@ fn main() {
     let _clients: Vec<_> = (0..sessions).map(|number| callee(node, &format!("shop.s{number}"))).collect();
     let measure = |name: &str, viewers| {
         sleep(pause);
-        let (before, start) = (cpu_time(node), Instant::now());
+        let (before, start) = (node.cpu_time(), Instant::now());
         scope(|scope| {
             (0..viewers).for_each(|_| _ = scope.spawn(|| look(node, &token, rounds, pause)));
             sleep(pause * rounds);
         });
-        let share = cpu_time(node).saturating_sub(before).div_duration_f64(start.elapsed());
+        let share = node.cpu_time().saturating_sub(before).div_duration_f64(start.elapsed());
         if has("--bench") {
             println!("{name}: the whole node uses {:.3} % of a core", 100.0 * share);
         }
@@ -69,14 +69,4 @@ fn look(node: &Node, token: &str, rounds: u32, pause: Duration) {
         // The rest fits the socket's buffer.
         events.next().expect("an event");
     }
-}
-
-/// Of all threads of both planes; see proc_pid_schedstat(5).
-fn cpu_time(node: &Node) -> Duration {
-    let pids = [node.control_pid(), node.data_pid().expect("a data plane")];
-    let threads =
-        pids.into_iter().flat_map(|pid| std::fs::read_dir(format!("/proc/{pid}/task")).expect("it runs"));
-    let stats =
-        threads.flatten().filter_map(|thread| std::fs::read_to_string(thread.path().join("schedstat")).ok());
-    stats.filter_map(|text| text.split(' ').next()?.parse().ok()).map(Duration::from_nanos).sum()
 }

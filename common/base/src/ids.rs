@@ -2,6 +2,7 @@
 
 use crate::labels;
 use rkyv::{Archive, Deserialize, Serialize};
+use std::cmp::Ordering;
 use std::fmt;
 
 /// Largest WAMP id, 2^53.
@@ -11,15 +12,28 @@ pub const ID_MAX: u64 = 1 << 53;
 pub const SHARDS_MAX: usize = 128;
 
 /// Most nodes of a cluster, those that are down included.
-pub const NODES_MAX: usize = 256;
+pub const NODES_MAX: usize = 512;
 
 /// A node of the cluster: the UUID its store got when it was made, in network order.
-#[derive(
-    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Archive, Serialize, Deserialize,
-)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Archive, Serialize, Deserialize)]
 #[rkyv(derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug))]
 #[derive(serde::Serialize, serde::Deserialize)]
 pub struct NodeId(pub [u8; 16]);
+
+/// The order of the bytes, without a call of `memcmp`.
+impl Ord for NodeId {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        u128::from_be_bytes(self.0).cmp(&u128::from_be_bytes(other.0))
+    }
+}
+
+impl PartialOrd for NodeId {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
 
 impl fmt::Display for NodeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

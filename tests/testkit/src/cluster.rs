@@ -37,6 +37,18 @@ impl Cluster {
         cluster
     }
 
+    /// Starts all nodes at the same time, with three seeds. They take the cores of `setup` in turn, one each.
+    pub fn start_together(count: usize, setup: &Setup) -> Self {
+        let mut cluster = Self::with_room(count, 3, &setup.tables);
+        for (own, core) in cluster.setups.iter_mut().zip(setup.cores.split(',').cycle()) {
+            *own = Setup { tables: std::mem::take(&mut own.tables), cores: core.into(), ..setup.clone() };
+        }
+        cluster.nodes = cluster.setups.iter().cloned().map(Node::starting).collect();
+        cluster.nodes.iter_mut().for_each(Node::wait_ready);
+        cluster.await_members();
+        cluster
+    }
+
     /// No node yet; of `room` to come the first `seeds` are named to all.
     pub fn with_room(room: usize, seeds: usize, tables: &str) -> Self {
         let folder = tempfile::tempdir().expect("a folder");

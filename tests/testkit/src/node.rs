@@ -9,6 +9,7 @@ use std::fs::File;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::time::Duration;
 
 /// Start options of a node; the defaults suit most tests.
 #[derive(Clone, Debug)]
@@ -90,11 +91,18 @@ impl Node {
 
     /// A node that is ready to serve.
     pub fn with(setup: Setup) -> Self {
+        let mut node = Self::starting(setup);
+        node.wait_ready();
+        node
+    }
+
+    /// A node that may not be ready yet.
+    pub(crate) fn starting(setup: Setup) -> Self {
         let folder = tempfile::tempdir().expect("a folder for the node");
         let nowhere = SocketAddr::from(([127, 0, 0, 1], 0));
         let mut node = Self { setup, folder, control: None, websocket: nowhere, rawsocket: nowhere };
         std::fs::write(node.config_path(), node.setup.text(&node.data_dir())).expect("the config file");
-        node.start_control();
+        node.spawn_control();
         node
     }
 
@@ -116,6 +124,11 @@ impl Node {
 
     /// Starts `signalbox run` and waits until the node is ready.
     pub fn start_control(&mut self) {
+        self.spawn_control();
+        self.wait_ready();
+    }
+
+    fn spawn_control(&mut self) {
         assert!(self.control.is_none(), "the control plane runs already");
         // The old process's address must not be taken for the new one's.
         let _ = std::fs::remove_file(self.data_dir().join("admin.address"));
@@ -123,7 +136,6 @@ impl Node {
         let mut command = self.command(&["run"]);
         command.stdout(log.try_clone().expect("the log file")).stderr(log);
         self.control = Some(command.spawn().expect("the signalbox binary"));
-        self.wait_ready();
     }
 
     /// Waits until `/ready` says yes and learns the ports.
@@ -212,6 +224,19 @@ impl Node {
         let text = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("its status");
         let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("VmRSS");
         line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") * 1_024
+    }
+
+    /// Of all threads of the control plane and its children; see proc_pid_schedstat(5).
+    pub fn cpu_time(&self) -> Duration {
+        let read = |path: PathBuf| std::fs::read_to_string(path).unwrap_or_default();
+        let threads =
+            |pid: &str| std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+        let own = self.control_pid().to_string();
+        let children: String = threads(&own).map(|thread| read(thread.path().join("children"))).collect();
+        let all = children.split_whitespace().chain([own.as_str()]).flat_map(threads);
+        let times =
+            all.filter_map(|thread| read(thread.path().join("schedstat")).split(' ').next()?.parse().ok());
+        times.map(Duration::from_nanos).sum()
     }
 
     /// `kill -9` of the control plane; the data plane goes on.
