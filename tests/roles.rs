@@ -93,12 +93,14 @@ fn two_nodes_meet_through_a_seed_that_has_no_data_plane() {
 
 #[test]
 fn a_node_for_clients_keeps_its_sessions_on_a_node_for_storage() {
-    let mut cluster = Cluster::with_room(2, 2, "[partitions]\ncount = 1");
+    let mut cluster = Cluster::with_room(3, 2, "[partitions]\ncount = 1");
     add(&mut cluster, &["storage"], &[]);
     add(&mut cluster, &["clients"], &[]);
+    add(&mut cluster, &["bridge"], &[]);
     cluster.await_members();
-    let [storage, front] = &cluster.nodes[..] else { unreachable!("two were added") };
-    let listeners = storage.status()["data_plane"]["listeners"].clone();
+    let [storage, front, bridge] = &cluster.nodes[..] else { unreachable!("three were added") };
+    assert_eq!(storage.data_pid(), None);
+    let listeners = bridge.status()["data_plane"]["listeners"].clone();
     assert!(listeners.as_array().expect("a list").iter().all(|it| it["transport"] == "relay"), "{listeners}");
 
     let address = tcp(front);
@@ -117,8 +119,8 @@ fn a_node_for_clients_keeps_its_sessions_on_a_node_for_storage() {
 
     let id = |node| get(node, "/cluster")["local"].as_str().expect("its id").to_owned();
     let plan = eventually("both data planes answer", || {
-        let (code, text) = run(storage, &["cluster", "rebalance", "--dry-run"]);
+        let (code, text) = run(bridge, &["cluster", "rebalance", "--dry-run"]);
         (code == Some(0) && text.contains(&id(front))).then_some(text)
     });
-    assert!(!plan.contains(&id(storage)), "{plan}");
+    assert!(!plan.contains(&id(bridge)), "{plan}");
 }

@@ -52,10 +52,9 @@ impl Roles {
         self.has(3)
     }
 
-    /// A bridge is a client of its own node. The leader of a partition needs the relay, to tell a dead node
-    /// from one whose control plane is down.
+    /// A bridge is a client of its own node, so it needs a data plane too.
     pub const fn has_data_plane(self) -> bool {
-        self.serves_clients() || self.stores() || self.bridges()
+        self.serves_clients() || self.bridges()
     }
 
     const fn has(self, bit: usize) -> bool {
@@ -163,8 +162,8 @@ mod tests {
         }
         let roles = Roles::from_names(["voter", "storage", "voter"]).expect("known names");
         assert_eq!((roles.bits(), roles.to_string()), (0b0110, "storage,voter".to_owned()));
-        assert!(roles.stores() && roles.votes() && roles.has_data_plane() && !roles.serves_clients());
-        assert!(Roles::from_names(["voter"]).is_some_and(|roles| !roles.has_data_plane()));
+        assert!(roles.stores() && roles.votes() && !roles.has_data_plane() && !roles.serves_clients());
+        assert!(Roles::from_names(["bridge"]).is_some_and(|roles| roles.has_data_plane()));
         assert_eq!(Roles::from_names(["seed"]), None);
         assert_eq!(Roles::from_bits(0xff), Roles::ALL);
     }

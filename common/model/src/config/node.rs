@@ -42,7 +42,7 @@ pub(super) const ROOT: &Table = &Table {
         /// replicas of partitions), `"voter"` (it may join the consensus core) and `"bridge"` (it runs
         /// webhooks, services and upstreams). With `[]` it is only a seed.
         ///
-        /// A seed, and a node that only votes, run no data plane. See
+        /// A node with neither `"clients"` nor `"bridge"` runs no data plane. See
         /// [Roles and tags](../operating/roles.md).
         roles = ["clients", "storage", "voter", "bridge"], ROLES, Both;
         /// At most 16 labels of this node, such as `["eu", "ssd"]`. A realm can be bound to the nodes that

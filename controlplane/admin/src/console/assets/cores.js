@@ -42,7 +42,7 @@ const table = new Table([
   ["Dropped/s", (core) => (core.dropped ? badge("bad", count(core.dropped)) : count(core.dropped)), "number"],
   ["p99", (core) => p99(core.p99_bucket), "number"],
 ]);
-const silent = note("muted", "No report of a data plane. A seed, or a node that only votes, runs none.");
+const silent = note("muted", "No report of a data plane. Only the roles clients and bridge need one.");
 
 export const section = card(
   "Cores",

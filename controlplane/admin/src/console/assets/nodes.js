@@ -10,8 +10,7 @@ const ROLE_COUNT = 4;
 let nodes = [];
 let consensus = {};
 
-/** Seeds, and nodes that only vote, run no data plane. */
-const needsDataPlane = (node) => node.roles.some((name) => name !== "voter");
+const needsDataPlane = (node) => node.roles.includes("clients") || node.roles.includes("bridge");
 const members = () => nodes.filter((node) => node.state !== "left");
 
 /** Sends `change` when nodes come, go or stop answering, and `state` with each event of the server. */
