@@ -181,8 +181,21 @@ fn a_drain_pauses_for_the_load_balancer_and_then_keeps_its_rate() {
 #[test]
 fn a_rebalance_evens_out_the_nodes() {
     let (addresses, mut cluster) = ([fixed_address(), fixed_address()], Cluster::with_room(2, 2, ""));
-    addresses.iter().for_each(|it| cluster.add_changed(|setup| setup.tables += &listener(*it)));
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("socket");
+    let local = format!("[[listener]]\ntransport = \"rawsocket\"\nsocket = {path:?}\n");
+    cluster.add_changed(|setup| setup.tables += &(listener(addresses[0]) + &local));
+    cluster.add_changed(|setup| setup.tables += &listener(addresses[1]));
     cluster.await_members();
+    let _unmovable = [(); 4].map(|()| {
+        let (mut near, hello) =
+            (UnixStream::connect(&path).unwrap(), br#"[1,"realm1",{"roles":{"caller":{}}}]"#);
+        near.write_all(&[&[0x7f, 0xf1, 0, 0, 0, 0, 0, hello.len() as u8][..], hello].concat()).unwrap();
+        let mut answer = [0; 10];
+        near.read_exact(&mut answer).unwrap();
+        assert!(answer.ends_with(b"[2"), "WELCOME");
+        near
+    });
     let mut clients =
         Vec::from_iter((0..20).map(|id| (0, Client::connect(addresses[0], V5, &id.to_string()))));
     let node = &cluster.nodes[1];

@@ -6,7 +6,7 @@
 use crate::conn::Phase;
 use crate::conn::conns::Conns;
 use crate::feed::FeedUp;
-use identity::{Origin, Slot};
+use identity::Slot;
 use router::Router;
 use router::env::timers::TICK;
 use router::meta::endings::Shed;
@@ -95,7 +95,7 @@ impl Shedding {
 /// Whether a client is connected that could reconnect to another node.
 fn can_move(clients: &Conns, slot: Slot) -> bool {
     clients.find(slot).is_some_and(|conn| {
-        let is_local = conn.is_hosted() || matches!(conn.origin, Origin::Unix { .. });
-        conn.phase == Phase::Open && conn.away.is_none() && !is_local
+        let is_movable = conn.session.as_ref().is_some_and(|session| session.is_movable);
+        conn.phase == Phase::Open && conn.away.is_none() && is_movable
     })
 }

@@ -85,8 +85,8 @@ table! {
         /// With `"0s"`, only groups that include a persistent session collect messages. The time is capped at
         /// `mqtt.session_expiry_max`.
         group_expiry: Duration = "0s", Time(ms(0), YEAR), Now;
-        /// Where MQTT 5 clients are sent when this node shuts down or is rebalanced, such as
-        /// `"mqtt2.example:1883"`; `""`: nowhere.
+        /// Where MQTT 5 clients are sent when this node shuts down, is rebalanced or lacks their realm's
+        /// `node_tag`, such as `"mqtt2.example:1883"`; `""`: nowhere.
         ///
         /// Not needed behind a load balancer.
         redirect: String = "", Text(

@@ -207,13 +207,13 @@ impl<'a> Survey<'a> {
         part
     }
 
-    /// The rows of a node's shards add up. Sessions of bound realms are not free to move, and do not count.
+    /// The rows of a node's shards add up. They count only the sessions that a rebalance can move.
     pub fn node(self, router: &Router<impl SessionTable>) -> Part {
         let (mut part, cx) = (Part::default(), &router.cx);
-        let bound = cx.routes.realms.iter().filter(|realm| realm.is_bound());
-        let bound: u32 = bound.map(|realm| realm.sessions).sum();
+        let free = cx.routes.realms.iter().filter(|realm| !realm.is_bound());
+        let movable: u32 = free.map(|realm| realm.movable).sum();
         let row = [
-            ("holders", OwnedValue::from(cx.clients.count().saturating_sub(bound))),
+            ("holders", OwnedValue::from(movable)),
             ("draining", (cx.env.draining || cx.env.is_stopping).into()),
         ];
         self.offer(epoch(router), OwnedValue::dict(row), &mut part);

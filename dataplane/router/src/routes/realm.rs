@@ -48,6 +48,8 @@ pub struct Realm {
     pub(crate) provisional: Provisional,
     pub groups: Groups,
     pub sessions: u32,
+    /// Those of them whose clients could reconnect to another node.
+    pub movable: u32,
 }
 
 impl Index<RealmIndex> for Vec<Realm> {
@@ -84,6 +86,7 @@ impl Realm {
             provisional: Provisional::default(),
             groups: Groups::default(),
             sessions: 0,
+            movable: 0,
         }
     }
 

@@ -10,7 +10,7 @@ use crate::session::joining::{Former, Joining};
 use auth::values::Refusal;
 use base::ids::{RealmId, is_wamp_id};
 use base::uri::{UriRule, is_valid};
-use identity::{Identity, Slot};
+use identity::{Identity, Origin, Slot};
 use model::features::Feature;
 use model::metrics::Counter;
 use model::resume::ResumeToken;
@@ -134,6 +134,9 @@ impl<F: Frontends> Sessions<F> {
         let is_off = rules.off.has(Feature::SessionResumption);
         let mut session = Session::new(joining, identity, strict, (rules, version));
         session.join_order = self.router.cx.env.token();
+        let conn = self.router.cx.clients.peek(slot);
+        session.is_movable = !conn.is_hosted() && !matches!(conn.origin, Origin::Unix { .. });
+        self.router.cx.routes.realms[realm].movable += u32::from(session.is_movable);
         session.renew_rights(&mut self.router.cx.routes.realms[realm].rights);
         if resumable == Some(true) && !is_off && self.can_resume(slot) {
             session.token = Some(self.router.cx.clients.config.resume_token());

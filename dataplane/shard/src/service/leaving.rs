@@ -111,6 +111,7 @@ impl<F: Frontends> Sessions<F> {
         authorizer::close_queue(self, slot);
         let cx = &mut self.router.cx;
         cx.routes.realms[session.realm].sessions -= 1;
+        cx.routes.realms[session.realm].movable -= u32::from(session.is_movable);
         cx.env.lines.forget_deposited(slot);
         cx.env.metrics.count(Counter::SessionsClosed);
         cx.env.claims.push(Claim::Left { session: session.id }, &mut cx.env.metrics);

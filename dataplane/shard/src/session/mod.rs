@@ -65,6 +65,8 @@ pub(crate) struct Session {
     pub is_detached: bool,
     /// The next request may skip ids, because requests may have been lost with a connection.
     pub may_skip_ids: bool,
+    /// It could come back on another node: it is not of the gateway, or on a Unix socket.
+    pub is_movable: bool,
 }
 
 /// Idle sessions are many, and the allocator's next size is 192 bytes.
@@ -96,6 +98,7 @@ impl Session {
             token: None,
             is_detached: false,
             may_skip_ids: false,
+            is_movable: false,
         };
         session.apply_rules(rules.0, rules.1);
 

@@ -31,7 +31,7 @@ pub fn rebalance(config: &Config, rate: u64, is_dry_run: bool) -> Output {
         if !step.even && progressed.elapsed() >= STANDSTILL_MAX {
             return Err(OperatorError::Refused(format!(
                 "the emptier nodes get no more clients: those that were sent away stay away, or return to \
-                 the same node, or the rest use a Unix socket. Check how the load balancer picks nodes\n{}",
+                 the same node. Check how the load balancer picks nodes\n{}",
                 table(config, &step).trim_end()
             )));
         }
