@@ -106,7 +106,7 @@ impl Cache {
         let mut sum = 0;
         for entry in guesses.iter().filter_map(|at| self.entries.get(*at as usize)) {
             let topic = entry.resolved.topics.first().copied().unwrap_or(0);
-            sum ^= u32::from(entry.uri.bytes().next().unwrap_or(0)) ^ topic ^ entry.realm.0 as u32;
+            sum ^= u32::from(entry.uri.bytes().next().unwrap_or(0)) ^ topic ^ entry.realm.0;
         }
         std::hint::black_box(sum);
     }
