@@ -40,7 +40,7 @@ async function seesMovesAndDiskTroublesAsText(page) {
   const moving = { id: "p", health: "healthy", replicas, moving_from: "a", moving_to: "b", bytes: 3 << 20 };
   const json = { migrating: true, partitions: [moving, { ...moving, id: "q", health: "degraded" }] };
   const troubles = { unavailable: 0, degraded: 1, disk_low: true, disk_error: HOSTILE, stalled: 2 };
-  const state = { nodes: [{ id: "n" }], consensus: {}, warnings: [], partition_troubles: troubles };
+  const state = { nodes: [{ id: "n", roles: ["clients"], tags: [] }], consensus: {}, warnings: [], partition_troubles: troubles };
   const body = `event: nodes\ndata: ${JSON.stringify(state)}\n\n`;
   await page.route("**/partitions?*", (route) => route.fulfill({ json }));
   await page.route("**/console/events", (route) => route.fulfill({ body }));

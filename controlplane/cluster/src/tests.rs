@@ -627,8 +627,8 @@ fn who_comes_up_is_given_all_it_lacks_whatever_the_rate() {
 fn a_node_that_was_linked_while_claims_were_full_gets_its_place() {
     let now = Instant::now();
     let mut machine = Coordinator::new(now, settings(0, 1));
-    // All ids but that of this node.
-    let mut members: Vec<_> = (2..=u8::MAX).chain([0]).map(|n| member(n, 1, State::Alive, now)).collect();
+    let mut members = vec![member(2, 1, State::Alive, now); crate::swim::MEMBERS_MAX];
+    (100..).zip(&mut members).for_each(|(n, member)| member.identity.node = uuid::Uuid::from_u128(n));
     machine.members(now, &members);
     members[0].identity.node = uuid::Uuid::from_u128(7);
     let new = members[0].identity.id();

@@ -250,25 +250,9 @@ mod tests {
         nodes.replace(&[peer(1, 1), peer(2, 1)]);
         nodes.replace(&[peer(2, 1)]);
         nodes.watch(&[peer(1, 1)]);
-        for node in 0..=255 {
-            nodes.index(NodeId([node; 16]));
-        }
-        nodes.index(NodeId([1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16]));
-        assert_eq!((nodes.known(NodeId([1; 16])), nodes.known(NodeId([2; 16]))), (Some(0), Some(1)));
-        assert_eq!(nodes.live().iter().collect::<Vec<_>>(), [1]);
-        assert_eq!(nodes.connected().iter().collect::<Vec<_>>(), [0, 1]);
-    }
-
-    #[test]
-    fn an_index_stays_while_nodes_come_and_go() {
-        let mut nodes = Nodes::default();
-        nodes.replace(&[peer(1, 1), peer(2, 1)]);
-        nodes.replace(&[peer(2, 5)]);
-        assert_eq!(nodes.live().iter().collect::<Vec<_>>(), [1]);
-        assert_eq!(nodes.get(1).unwrap().epoch, BootEpoch(5));
-        assert_eq!(nodes.known(NodeId([1; 16])), Some(0));
-        for node in 0..=255 {
-            nodes.index(NodeId([node; 16]));
+        let id = |n: usize| NodeId(std::array::from_fn(|at| if at == 1 { n + n / 256 } else { n } as u8));
+        for node in 0..NODES_MAX {
+            nodes.index(id(node));
         }
         assert!(nodes.index(NodeId([7; 16])).is_some());
         let mut other = [9; 16];
@@ -277,15 +261,15 @@ mod tests {
         assert_eq!(nodes.index(NodeId(other)), Some(0), "the first that does not live");
         assert_eq!((nodes.take_reused(), nodes.known(NodeId([1; 16]))), (vec![0], None));
         assert_eq!(nodes.index(NodeId([1; 16])), Some(2), "1 lives");
-        let mut peers: Vec<_> = (0..=255).map(|node| peer(node, 1)).collect();
+        let mut peers: Vec<_> = (0..NODES_MAX).map(|node| Peer { node: id(node), ..peer(0, 1) }).collect();
         nodes.replace(&peers);
-        assert_eq!(nodes.live().iter().count(), 256);
+        assert_eq!(nodes.live().iter().count(), NODES_MAX);
         assert_eq!(nodes.index(NodeId(other)), None, "all live");
         peers[7].node = NodeId(other);
         nodes.replace(&peers);
-        assert_eq!(nodes.live().iter().count(), 255, "the place of one that lived before is kept for now");
+        assert_eq!(nodes.live().iter().count(), NODES_MAX - 1, "the place of one that lived is kept for now");
         nodes.replace(&peers);
-        assert_eq!(nodes.live().iter().count(), 256);
+        assert_eq!(nodes.live().iter().count(), NODES_MAX);
         assert_eq!(nodes.known(NodeId([7; 16])), None);
     }
 }

@@ -87,8 +87,8 @@ impl Cache {
         (self.entries[at].version == version).then_some(at)
     }
 
-    /// Guesses the indexes of these topics, and loads their entries into the CPU's cache. A look-up reads three
-    /// places, each of which it finds in the one before. Step by step for many topics, these reads overlap.
+    /// Guesses the indexes of these topics, and loads their entries into the CPU's cache. A look-up reads
+    /// three places, each named by the one before. Step by step for many topics, these reads overlap.
     #[inline(always)]
     pub fn prefetch<'a>(
         &self,

@@ -353,10 +353,10 @@ fn sessions_are_shed_at_a_pace_and_callees_last() {
     let order = FeedDown::Shed { interval: Duration::from_millis(50) };
     world.rig.feed(&order);
     for (step, count) in [1, 2, 3, 4, 5, 5, 5, 6].into_iter().enumerate() {
-        world.rig.pass(Duration::from_millis(if step == 0 { 0 } else { 50 }));
         if count == all.len() {
             world.rig.feed(&order);
         }
+        world.rig.pass(Duration::from_millis(if step == 0 { 0 } else { 50 }));
         world.rig.run();
         let told = Vec::from_iter(all.iter().filter(|who| is_told(&world.rig, world.links[**who])));
         assert_eq!((told.len(), told.contains(&&all[2])), (count, count == all.len()));

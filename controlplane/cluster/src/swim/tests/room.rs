@@ -153,6 +153,6 @@ fn senders_that_never_become_members_take_no_room() {
     for number in 1..2 * MEMBERS_MAX {
         Gossiper::new(number, other(5_000).identity).tell(now, &mut seed, 3..4, State::Alive);
     }
-    ask(now, &mut Swim::new(now, other(1_000)), &mut seed);
-    assert_eq!((state(&seed, 1_000), seed.members().count()), (Some(State::Alive), 1));
+    ask(now, &mut Swim::new(now, other(4_000)), &mut seed);
+    assert_eq!((state(&seed, 4_000), seed.members().count()), (Some(State::Alive), 1));
 }

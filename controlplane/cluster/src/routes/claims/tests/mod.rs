@@ -46,6 +46,7 @@ fn a_copy_that_has_heard_of_later_versions_sends_only_what_peers_accept() {
     owner.whole();
     owner.set_about(about(9));
     copy.receive(now, node(1), &Message::Part(owner.own().introduction().unwrap()).encode()).unwrap();
+    copy.peer_down(node(1));
     copy.peer_up(now, node(3));
     for _ in 0..2 {
         for (from, n, to, m) in [(0, 2, 1, 3), (1, 3, 0, 2)] {
