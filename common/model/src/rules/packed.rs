@@ -91,6 +91,7 @@ fn read_rule(from: &mut Reader<'_>) -> Option<(FeatureSet, Bounds)> {
 }
 
 const _: () = assert!(MQTT_ROLE.len() + "arguments:".len() + PREFIX_BYTES_MAX <= ROLE_BYTES_MAX);
+const _: () = assert!(super::traffic::TAG_ROLE_BYTES_MAX <= ROLE_BYTES_MAX);
 const _: () = assert!(ROLES_MAX <= u8::MAX as usize);
 const _: () = assert!(ROLE_BYTES_MAX <= u8::MAX as usize);
 const _: () = assert!(RULES_BYTES_MAX <= 8 << 10);

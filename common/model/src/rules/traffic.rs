@@ -1,11 +1,11 @@
 //! The traffic rules of a realm: which nodes serve it, and whether its messages prefer near receivers.
 
-use super::ROLE_BYTES_MAX;
-use crate::roles::{Tags, check_tag};
+use crate::roles::{TAG_BYTES_MAX, Tags, check_tag};
 
 /// The names of the roles that stand for these rules in the packed form.
 const LOCAL_ROLE: &str = "#traffic local";
 const TAG_ROLE: &str = "#traffic tag:";
+pub(super) const TAG_ROLE_BYTES_MAX: usize = TAG_ROLE.len() + TAG_BYTES_MAX;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct Traffic {
@@ -18,7 +18,7 @@ pub struct Traffic {
 impl Traffic {
     /// Whether a text can be a [`node_tag`](Self::node_tag).
     pub fn is_valid_tag(tag: &str) -> bool {
-        tag.is_empty() || check_tag(tag).is_ok() && TAG_ROLE.len() + tag.len() <= ROLE_BYTES_MAX
+        tag.is_empty() || check_tag(tag).is_ok()
     }
 
     /// Whether a node with these tags may serve the realm.
