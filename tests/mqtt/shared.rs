@@ -138,14 +138,34 @@ fn memberships_count_as_subscriptions_and_have_a_longest_filter() {
 
 #[test]
 fn of_qos_2_only_messages_that_were_never_sent_are_handed_on() {
-    let (node, mut narrow) = (node(""), hello(V5, ""));
+    let (node, mut narrow) = (node("[mqtt]\ninflight_max = 1"), hello(V5, ""));
     narrow.properties.receive_maximum = Some(1);
-    let mut leaver = member(&node, narrow);
-    ["9", "1", "2"].iter().for_each(|payload| _ = leaver.publish("a/b", payload, Qos::Two));
-    assert_eq!(number(&leaver.unacknowledged()), 9);
-    let other = member(&node, hello(V5, ""));
-    leaver.disconnect();
-    parts(&mut [other], 2);
+    for connect in [narrow, persistent(V311, "c")] {
+        let mut leaver = member(&node, connect);
+        ["9", "1", "2"].iter().for_each(|payload| _ = leaver.publish("a/b", payload, Qos::Two));
+        assert_eq!(number(&leaver.unacknowledged()), 9);
+        let mut other = [member(&node, hello(V5, ""))];
+        leaver.disconnect();
+        parts(&mut other, 2);
+        assert_eq!(other[0].unsubscribe(GROUP), Reason::SUCCESS);
+    }
+}
+
+#[test]
+fn a_persistent_member_that_falls_behind_is_skipped_until_it_catches_up() {
+    let node = node("[mqtt]\nqueue_messages_max = 8");
+    let (mut slow, mut quick) = (member(&node, persistent(V5, "c")), member(&node, hello(V5, "")));
+    let (mut publisher, mut last, mut got) = (Client::connect(tcp(&node), V5, ""), 0, Vec::new());
+    eventually("one member gets three messages in a row", || {
+        last += 1;
+        publisher.publish("a/b", last.to_string(), Qos::One);
+        got.extend(quick.arrived().iter().map(number));
+        got.windows(3).any(|run| run[0] + 2 == run[2]).then_some(())
+    });
+    eventually("the other gets messages again", || {
+        publisher.publish("a/b", "0", Qos::One);
+        slow.arrived().iter().any(|message| number(message) == 0).then_some(())
+    });
 }
 
 #[test]

@@ -91,6 +91,9 @@ pub enum Request {
         expiry_s: Option<u32>,
         with_will: bool,
     },
+    /// After [`Down::Backlog`], and just before [`Request::Close`]: the packet ids of the deliveries with
+    /// QoS 2 that the client was sent and has not completed. It has not seen the other open ones.
+    Unfinished(Vec<u16>),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -189,6 +192,11 @@ pub enum Down {
     /// Since uplink 9: other nodes may have stored wills, so send [`Up::Returned`] for the rest of this
     /// uplink.
     WantsReturns,
+    /// Since uplink 9, for the session of a group's member: whether many stored messages wait for it.
+    Backlog {
+        connection: u64,
+        is_long: bool,
+    },
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -243,6 +251,9 @@ pub enum Reason {
     /// Since uplink 9.
     #[error("no node that could store persistent sessions of this realm is up")]
     NoStorage,
+    /// Since uplink 9.
+    #[error("the session is being moved to other storage nodes, and keeps its messages; connect again")]
+    Moved,
 }
 
 /// A short name of a client, equal on all nodes.

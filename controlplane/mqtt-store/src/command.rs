@@ -93,6 +93,33 @@ pub enum Command<'a> {
         expiry_s: Option<u32>,
         with_will: bool,
     },
+    /// Answers [`Event::Confirm`](crate::event::Event::Confirm): the line takes the deliveries up to this
+    /// sequence.
+    Confirm {
+        key: u64,
+        line: Line,
+        sequence: u64,
+    },
+    /// Takes the step of a move that has waited in this stage for the deposits in transit.
+    Proceed {
+        key: u64,
+        from: MoveStage,
+    },
+}
+
+/// How far a session has left its partition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum MoveStage {
+    /// Pages of the queue are still being unpacked.
+    Draining,
+    /// The queue has left, up to this sequence of the outbox. Shards may still repeat its last messages.
+    Settling(u64),
+    /// The filters are on their way.
+    Forwarding,
+    /// A gateway that has this version of the interests here also sends its deposits to the heir.
+    Overlapping(Version),
+    /// With the same version.
+    Stub(Version),
 }
 
 /// Commands of the leader.
@@ -156,6 +183,7 @@ pub enum Step {
         expiry_s: Option<u32>,
         with_will: bool,
     },
+    Unfinished(Vec<u16>),
 }
 
 /// A publication and its receivers in one partition.
@@ -173,6 +201,8 @@ pub struct Envelope<S> {
     pub publisher: Option<u64>,
     /// The same in all envelopes of one deposit, so that a session that moves takes it once. 0: none.
     pub id: u64,
+    /// The gateway had at least this version of the partition's interests when it chose the targets.
+    pub routed_by: Version,
 }
 
 /// A part of a session that [moves](Command::Move), for the session with this key in the target.
@@ -194,7 +224,7 @@ pub enum Part {
         given: u64,
         is_received: bool,
     },
-    /// With its subscription identifiers.
+    /// With its subscription identifiers. It has an id if it was published during the move.
     Queued(Vec<u32>),
     Filters(Vec<Filter>),
     /// A publication that has reached the source since. The target applies its own filters.
@@ -293,7 +323,7 @@ pub enum Room {
 
 impl Envelope<&str> {
     pub fn into_owned(self) -> Envelope<String> {
-        let Self { realm, uri, shares, bequest, qos, retain, expires_ms, publisher, id } = self;
+        let Self { realm, uri, shares, bequest, qos, retain, expires_ms, publisher, id, routed_by } = self;
         Envelope {
             realm,
             uri: uri.map(str::to_owned),
@@ -304,6 +334,7 @@ impl Envelope<&str> {
             expires_ms,
             publisher,
             id,
+            routed_by,
         }
     }
 }

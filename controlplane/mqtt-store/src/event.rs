@@ -38,8 +38,8 @@ pub enum Event<'a> {
     Claimed(Line, u64, Option<Claim>),
     /// A shard's lines are resumed.
     Resumed(u8, u64),
-    Interest(Interest, bool),
-    /// All interests follow, up to [`Event::Listed`].
+    Holding(Holding, bool),
+    /// All holdings follow, up to [`Event::Listed`].
     Listing,
     Listed,
     /// To be confirmed once the shards have the interests so far.
@@ -70,6 +70,17 @@ pub enum Event<'a> {
     Moved(Line),
     /// Interests have moved to that partition, and it has them from this version on.
     Floor(PartitionId, Version),
+    /// Asks whether the line still takes deliveries, up to this sequence. A group's QoS 2 message waits for
+    /// the answer.
+    Confirm(Line, u64),
+    /// Whether many messages wait for the line's session, which is a member of a group.
+    Backlog(Line, bool),
+    /// Asks for [`Tell::Flushed`] once the shards have the answers to all deposits so far.
+    Flush(u64),
+    /// Answers [`Tell::FlushAll`].
+    AllFlushed(u64),
+    /// Answers [`Tell::Drain`].
+    Drained(u64),
 }
 
 /// From a gateway.
@@ -94,6 +105,27 @@ pub enum Tell {
     Returned(Vec<u64>),
     /// The data planes that this node's reaches although their control planes are down, with their epochs.
     Orphans(Vec<(NodeId, u64)>),
+    /// Has all gateways [flush](Event::Flush), under this ticket.
+    FlushAll(u64),
+    Flushed(u64),
+    /// Asks for an answer once the source and the heirs of a move have taken what the outbox has for them now.
+    Drain {
+        ticket: u64,
+        source: PartitionId,
+        heirs: Vec<PartitionId>,
+    },
+}
+
+/// Something that a partition has, and that all gateways must know of. Its changes count as those of the
+/// interests.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub enum Holding {
+    /// The shards get only these.
+    Interest(Interest),
+    /// Sessions or waiting messages of this realm.
+    Realm(RealmId),
+    /// The queue of the group with this key.
+    Queue(u64),
 }
 
 /// Asks whether the receivers have room for a message of this size.

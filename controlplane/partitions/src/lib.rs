@@ -27,5 +27,5 @@ pub use ids::{PartitionId, SLOTS, Set, SetId};
 pub use machine::{Batch, Entry, Machine, Payload};
 pub use replica::{Leader, Read};
 pub use values::{
-    Counters, Event, Health, Intent, Member, Order, PartitionView, REPLICAS, ReplicaView, Settings,
+    Counters, Event, Health, Intent, Member, Order, PartitionView, REPLICAS, ReplicaView, Settings, Tenants,
 };

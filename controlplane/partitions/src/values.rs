@@ -4,6 +4,7 @@ use crate::ids::PartitionId;
 use base::ids::NodeId;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -143,6 +144,10 @@ pub struct ReplicaView {
     /// Committed entries that it lacks, as far as the leader knows.
     pub lag: Option<u64>,
 }
+
+/// For each tenant of the partitions' user, the tags of the sets that may have its data. One that is not
+/// listed has data only in the sets without a tag.
+pub type Tenants = BTreeMap<u64, BTreeSet<String>>;
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Counters {

@@ -3,7 +3,7 @@
 use crate::ids::{PartitionId, Set};
 use crate::log::{EntryId, Span};
 use crate::placement::Placement;
-use crate::values::{Intent, Order};
+use crate::values::{Intent, Order, Tenants};
 use base::ids::NodeId;
 use consensus::engine::{self, Blob, MemberId};
 use serde::{Deserialize, Serialize};
@@ -94,6 +94,8 @@ pub struct Status {
     /// Nodes whose address a node with a new disk has taken. One that has started since never hears of them.
     pub replaced: Vec<NodeId>,
     pub sets: Vec<Set>,
+    /// None: it does not know them, or has no replica.
+    pub tenants: Option<Tenants>,
     /// Sorted by partition.
     pub reports: Vec<Report>,
 }
@@ -131,9 +133,11 @@ impl Status {
     }
 
     pub fn is_valid(&self) -> bool {
-        let mut tags = self.sets.iter().map(|set| &set.tag).chain(&self.tags).chain(&self.wanted_tags);
+        let of_tenants = self.tenants.iter().flat_map(Tenants::values).flatten();
+        let tags = self.sets.iter().map(|set| &set.tag).chain(&self.tags).chain(&self.wanted_tags);
         [self.sets.len(), self.tags.len(), self.wanted_tags.len()].iter().all(|count| *count <= SETS_MAX)
-            && tags.all(|tag| tag.len() <= TAG_BYTES_MAX)
+            && self.tenants.as_ref().is_none_or(|tenants| tenants.len() <= TENANTS_MAX)
+            && tags.chain(of_tenants).all(|tag| tag.len() <= TAG_BYTES_MAX)
             && self.reports.is_sorted_by_key(|report| report.partition)
             && self.reports.iter().all(|report| report.placement.roster.is_valid())
     }
@@ -141,4 +145,6 @@ impl Status {
 
 /// So that 16 bits can number all partitions.
 pub const SETS_MAX: usize = 255;
+/// So that a status stays small.
+pub const TENANTS_MAX: usize = 1_024;
 const TAG_BYTES_MAX: usize = 255;

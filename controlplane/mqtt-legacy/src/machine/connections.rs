@@ -166,6 +166,8 @@ impl Inbox {
                 mailbox.contents.head.dropped += dropped;
             }
             Request::Sent(delivery) => self.keep_sent(mailbox, delivery),
+            // Only the partitions ask for it.
+            Request::Unfinished(_) => {}
             Request::Close { expiry_s, with_will } => {
                 if let Some(expiry_s) = expiry_s {
                     mailbox.contents.head.expiry_s = self.capped_expiry_s(expiry_s);

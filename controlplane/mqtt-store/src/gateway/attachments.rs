@@ -23,10 +23,12 @@ pub struct Attachments {
     sets: Vec<(Set, Place)>,
     /// Partitions whose interests are not known.
     unlisted: usize,
+    /// Rises when those change.
+    pub revision: u64,
     send_at: Option<Instant>,
     /// The state of the gateway that the partitions were told last.
     has_shards: bool,
-    has_no_data_plane: bool,
+    pub has_no_data_plane: bool,
 }
 
 pub struct Attachment {
@@ -47,6 +49,8 @@ pub struct Attachment {
     pub synced: Option<Version>,
     /// Interests have moved here that the routes lack, so it is not listed until they have this version.
     pub floor: Option<Version>,
+    /// Sessions have moved away from it.
+    pub has_heirs: bool,
     /// Changes to confirm, each with the update of the shards that has them, once that is known.
     pub unconfirmed: VecDeque<(u64, Option<u64>)>,
     pub is_trimming: bool,
@@ -84,6 +88,7 @@ impl Attachments {
         if self.sets.iter().map(|(set, _)| set).eq(sets) {
             return;
         }
+        self.revision += 1;
         for set in sets {
             let at = match self.sets.binary_search_by_key(&set.id, |(known, _)| known.id) {
                 Ok(at) => {
@@ -105,6 +110,7 @@ impl Attachments {
                 version: None,
                 synced: None,
                 floor: None,
+                has_heirs: false,
                 unconfirmed: VecDeque::new(),
                 is_trimming: false,
                 is_new: false,
@@ -159,8 +165,8 @@ impl Attachments {
     }
 
     pub fn set_listed(&mut self, place: Place) {
-        if self[place].floor.is_none() {
-            self.unlisted -= usize::from(!std::mem::replace(&mut self[place].is_listed, true));
+        if self[place].floor.is_none() && !std::mem::replace(&mut self[place].is_listed, true) {
+            (self.unlisted, self.revision) = (self.unlisted - 1, self.revision + 1);
         }
     }
 
@@ -172,8 +178,9 @@ impl Attachments {
             |known: Version| if known.era == floor.era { known.count >= floor.count } else { is_current };
         if !it.synced.is_some_and(reaches) {
             it.floor = it.floor.filter(|old| old.era == floor.era && old.count > floor.count).or(Some(floor));
-            let was_listed = std::mem::take(&mut it.is_listed);
-            self.unlisted += usize::from(was_listed);
+            if std::mem::take(&mut it.is_listed) {
+                (self.unlisted, self.revision) = (self.unlisted + 1, self.revision + 1);
+            }
         }
     }
 
@@ -268,6 +275,13 @@ impl Gateway {
         self.existing_home(key).or_else(|| self.attachments.by_hash(self.bindings.tag_of(realm), key))
     }
 
+    /// The partition for the waiting messages of a group. A queue stays where it is until it is empty, so that
+    /// it keeps its order when the realm is rebound.
+    pub(super) fn queue_home(&self, realm: RealmId, key: u64) -> Option<Place> {
+        let existing = self.routes.queues_of(key).min_by_key(|place| self.attachments[*place].id);
+        existing.or_else(|| self.attachments.by_hash(self.bindings.tag_of(realm), key))
+    }
+
     /// Moves each partition on as far as it can go, and brings the shards up to date.
     pub(super) fn tend_attachments(&mut self) {
         let (now, may_watch) = (self.now(), !self.presence.is_legacy && self.exporting.is_none());
@@ -304,6 +318,7 @@ impl Gateway {
             self.resume_greeted();
             self.tend_data_plane();
         }
+        self.tend_flushes();
         self.update_shards(may_watch);
     }
 
@@ -327,8 +342,8 @@ impl Gateway {
     /// Without a leader, the interests of the own replica are better than none.
     fn list_from_replica(&mut self, place: Place) {
         let Attachment { id, list, .. } = self.attachments[place];
-        let Some(interests) = self.partitions.machine(id).and_then(Partition::interests) else { return };
-        interests.for_each(|interest| self.routes.set(interest.clone(), place, Some(list)));
+        let Some(holdings) = self.partitions.machine(id).and_then(Partition::holdings) else { return };
+        holdings.for_each(|holding| self.routes.set(holding.clone(), place, Some(list)));
         self.attachments.set_listed(place);
         self.unblock();
     }
@@ -370,10 +385,15 @@ impl Gateway {
         {
             let is_serving =
                 |it: &Attachment| it.stage == Stage::Ready || now < it.detached_at + UNAVAILABLE_DELAY;
+            // The clients of a realm with another tag do not connect here.
+            let is_needed = |it: &&Attachment| {
+                let tag = self.partitions.tag_of(it.id);
+                tag.is_empty() || self.partitions.settings().tags.iter().any(|own| own == tag)
+            };
             let can_store = !self.attachments.is_empty()
                 || (self.presence.allows_set && self.partitions.has_node_for(""));
             let is_available = can_store
-                && self.attachments.iter().all(is_serving)
+                && self.attachments.iter().filter(is_needed).all(is_serving)
                 && self.partitions.disk_error().is_none();
             self.shards.update(&mut self.routes, !are_all_listed, is_available);
             if !self.attachments.is_empty() && !self.presence.alive.is_empty() {

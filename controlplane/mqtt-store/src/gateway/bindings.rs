@@ -3,7 +3,7 @@
 //! The gateway of a partition's leader begins the moves, by the bindings that its own node knows. Nodes that
 //! disagree for a moment may move a session there and back. That loses nothing.
 
-use crate::command::{Command, Line};
+use crate::command::{Command, Line, MoveStage};
 use crate::gateway::Gateway;
 use crate::gateway::attachments::Stage;
 use crate::gateway::routes::Place;
@@ -18,9 +18,9 @@ use tracing::warn;
 #[derive(Default)]
 pub struct Bindings {
     /// The tags of the bound realms.
-    bound: BTreeMap<RealmId, String>,
+    pub bound: BTreeMap<RealmId, String>,
     /// The sessions of a realm that this node has not heard of stay where they are.
-    unbound: BTreeSet<RealmId>,
+    pub unbound: BTreeSet<RealmId>,
     /// Tags that need a set and have none.
     wanted: BTreeSet<String>,
     pub look_at: Option<Instant>,
@@ -42,6 +42,7 @@ impl Gateway {
         let tags: BTreeSet<_> = self.bindings.bound.values().cloned().collect();
         self.bindings.wanted.retain(|tag| tags.contains(tag));
         self.bindings.look_at = None;
+        self.tenants.note_bindings();
         self.partitions.set_tags_in_use(tags);
         self.tell_wanted_tags();
     }
@@ -111,11 +112,12 @@ impl Gateway {
         let Some(machine) = self.partitions.machine(id).filter(|_| self.is_ready(place)) else {
             return false;
         };
-        let (mut moves, realms): (Vec<_>, _) = (machine.leaving().collect(), self.misplaced(id, machine));
-        if moves.is_empty() {
+        let (mut leavers, realms): (Vec<_>, _) = (machine.leaving().collect(), self.misplaced(id, machine));
+        let mut moves = Vec::new();
+        if leavers.is_empty() {
             moves.extend(self.twins_of(place).take(MOVES_MAX));
         }
-        if moves.is_empty() {
+        if leavers.is_empty() && moves.is_empty() {
             moves = self.next_moves(machine, &realms);
         }
         for realm in realms {
@@ -124,11 +126,19 @@ impl Gateway {
                 self.warn_of_want_of_nodes(realm, "a realm's persistent MQTT sessions stay where they are");
             }
         }
-        moves.retain(|(_, heir)| self.attachments.place(*heir).is_some_and(|heir| self.is_ready(heir)));
+        let is_ready = |heir| self.attachments.place(heir).is_some_and(|heir| self.is_ready(heir));
+        leavers.retain(|leaver| is_ready(leaver.heir));
+        moves.retain(|(_, heir)| is_ready(*heir));
+        let (waiting, others): (Vec<_>, Vec<_>) = leavers
+            .into_iter()
+            .partition(|it| matches!(it.stage, MoveStage::Settling(_) | MoveStage::Overlapping(_)));
+        moves.extend(others.iter().map(|leaver| (leaver.key, leaver.heir)));
         for &(key, heir) in &moves {
             self.attachments.send(&mut self.partitions, place, |_| Command::Move { key, heir });
         }
-        !moves.is_empty()
+        let has_moves = !moves.is_empty() || !waiting.is_empty();
+        self.tend_wait(place, waiting);
+        has_moves
     }
 
     /// The realms that have sessions in a partition and belong in another set.

@@ -1,7 +1,7 @@
 //! Takes the events of the partitions.
 
 use crate::command::{Command, Line};
-use crate::event::{Event, Tell};
+use crate::event::{Event, Holding, Tell};
 use crate::gateway::Gateway;
 use crate::gateway::attachments::Stage;
 use crate::gateway::lines::Kind;
@@ -59,6 +59,7 @@ impl Gateway {
                 }
             }
         }
+        self.follow_tenants();
         self.touched.sort_unstable();
         self.touched.dedup();
         self.advance_touched();
@@ -91,6 +92,18 @@ impl Gateway {
                 self.note_delivery(place, line, sequence)?;
                 self.shards.send(line.shard, Down::Release { connection: line.connection, sequence, packet });
             }
+            Event::Confirm(line, sequence) => {
+                let key = self.served_session(place, line)?;
+                self.attachments.send(&mut self.partitions, place, |_| Command::Confirm {
+                    key,
+                    line,
+                    sequence,
+                });
+            }
+            Event::Backlog(line, is_long) => {
+                self.served_session(place, line).filter(|_| self.shards.is_current)?;
+                self.shards.send(line.shard, Down::Backlog { connection: line.connection, is_long });
+            }
             Event::Opened(line, opened, claim) => self.opened(place, line, opened, claim),
             Event::Abandoned(line) => self.abandoned(line),
             Event::Busy(line, generation) => self.busy(line, generation),
@@ -108,9 +121,12 @@ impl Gateway {
                     self.shards.shards.get_mut(&ShardId(shard)).filter(|shard| shard.serial == serial)?;
                 shard.resumed.as_mut()?.insert(place);
             }
-            Event::Interest(interest, exists) => {
+            Event::Holding(holding, exists) => {
+                if let Holding::Realm(realm) = holding {
+                    self.note_realm(realm, place);
+                }
                 self.attachments[place].version = None;
-                self.routes.set(interest, place, exists.then_some(self.attachments[place].list));
+                self.routes.set(holding, place, exists.then_some(self.attachments[place].list));
             }
             Event::Listing => {
                 let it = &mut self.attachments[place];
@@ -123,7 +139,11 @@ impl Gateway {
                     self.touched.extend(std::mem::take(&mut self.blocked));
                 }
             }
+            Event::Flush(ticket) => self.ask_flush(place, ticket),
+            Event::AllFlushed(ticket) => self.all_flushed(place, ticket),
+            Event::Drained(ticket) => self.drained(place, ticket),
             Event::Floor(heir, floor) => {
+                self.attachments[place].has_heirs = true;
                 let heir = self.attachments.place(heir)?;
                 self.attachments.set_floor(heir, floor);
             }
@@ -166,8 +186,16 @@ impl Gateway {
             && (it.is_listed || it.floor.is_some() || it.list > 1)
         {
             self.routes.end_list(place, it.list);
+            self.tenants.mark_stale();
         }
         self.attachments.set_listed(place);
+    }
+
+    /// The key of the line's session, as far as this node knows its client to be connected.
+    fn served_session(&self, place: Place, line: Line) -> Option<u64> {
+        let state = self.lines.get(&line).filter(|state| !state.is_closing())?;
+        let Kind::Session(own, claim) = state.kind else { return None };
+        (own == place && self.shards.is_greeted(ShardId(line.shard))).then_some(claim.key)
     }
 
     /// Returns the key and the window of the line's session, unless the delivery is for no present line.

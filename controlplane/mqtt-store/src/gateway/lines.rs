@@ -1,7 +1,7 @@
 //! The lines of the shards: their state, and how they go on after a break on either side.
 
 use crate::command::{Command, Line, Resuming};
-use crate::event::Claim;
+use crate::event::{Claim, Version};
 use crate::gateway::Gateway;
 use crate::gateway::attachments::Stage;
 use crate::gateway::opening::Opening;
@@ -58,6 +58,8 @@ pub struct Route {
     /// See [`Envelope::id`](crate::command::Envelope::id).
     pub id: u64,
     pub targets: Places,
+    /// See [`Envelope::routed_by`](crate::command::Envelope::routed_by). Only targets with stubs need it.
+    pub versions: SmallVec<[(Place, Version); 1]>,
     /// The target of each of the deposit's shares.
     pub shares: Vec<Place>,
     /// The publisher's partition takes it, and forwards it.
@@ -118,6 +120,7 @@ impl Gateway {
         }
         self.shards.greet(shard, epoch, connections.is_empty());
         self.to_resume.insert(shard);
+        self.flushes.restart();
     }
 
     pub(super) fn resume_greeted(&mut self) {
@@ -218,6 +221,8 @@ impl Gateway {
 
     /// The partition has ended a line, or does not know it.
     pub(super) fn closed(&mut self, line: Line, reason: Reason) {
+        let reason =
+            if reason == Reason::Moved && !self.shards.is_current { Reason::Interrupted } else { reason };
         self.answer(line);
         if self.lines.remove(&line).is_some_and(|state| !matches!(state.kind, Kind::Closing { .. })) {
             self.shards.send(line.shard, Down::Closed { connection: line.connection, reason });

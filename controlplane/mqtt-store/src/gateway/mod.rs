@@ -4,6 +4,7 @@ mod attachments;
 mod bindings;
 mod events;
 mod exporting;
+mod flushes;
 mod lines;
 mod opening;
 mod operators;
@@ -12,6 +13,8 @@ mod returns;
 mod room;
 mod routes;
 mod shards;
+mod tenants;
+mod waits;
 
 pub use operators::Answer;
 
@@ -38,6 +41,9 @@ pub struct Gateway {
     facts: Facts,
     attachments: Attachments,
     bindings: bindings::Bindings,
+    tenants: tenants::Tenancy,
+    waits: waits::Waits,
+    flushes: flushes::Flushes,
     routes: routes::Routes,
     shards: shards::Shards,
     lines: BTreeMap<Line, LineState>,
@@ -98,6 +104,9 @@ impl Gateway {
             joined_at: None,
             attachments,
             bindings: bindings::Bindings::default(),
+            tenants: tenants::Tenancy::default(),
+            waits: waits::Waits::default(),
+            flushes: flushes::Flushes::default(),
             routes,
             shards,
             lines,
@@ -167,7 +176,8 @@ impl Gateway {
         let forgets = self.exporting.is_none() && self.partitions.forget_sets();
         if forgets {
             (self.attachments, self.routes, self.lines, self.blocked, self.operators) = Default::default();
-            self.wants_set = false;
+            (self.waits, self.flushes, self.wants_set) = Default::default();
+            self.tenants.mark_stale();
         }
         forgets
     }
@@ -176,6 +186,7 @@ impl Gateway {
     pub fn set_uplink(&mut self, is_current: bool) {
         self.shards.reset(self.now(), is_current);
         self.hands.clear();
+        self.flushes.restart();
         self.drop_openings();
         self.follow_alive();
     }

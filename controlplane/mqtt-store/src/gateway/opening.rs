@@ -40,8 +40,10 @@ impl Gateway {
                 Opened { is_present: false, expiry_s: 0, filters: vec![], held: vec![], sent: vec![] };
             self.shards
                 .send(line.shard, Down::Opened { connection: line.connection, opened: Box::new(opened) });
-            let ready =
-                self.attachments.places().find(|place| self.attachments[*place].stage == Stage::Ready);
+            // One partition of each set, since any set may be down when the line is resumed.
+            let is_ready = |place: &Place| self.attachments[*place].stage == Stage::Ready;
+            let mut ready: Vec<_> = self.attachments.places().filter(is_ready).collect();
+            ready.dedup_by_key(|place| self.attachments[*place].id.set());
             return ready
                 .into_iter()
                 .for_each(|it| self.attachments.send(&mut self.partitions, it, |_| Command::Common(line)));
@@ -99,7 +101,7 @@ impl Gateway {
         let (realm, is_counted) = (open.realm, !open.client.starts_with('\0'));
         self.wants_set = true;
         // With several sets, only the interests say where a session is.
-        let is_known = self.attachments.are_all_listed() || !self.attachments.has_several_sets();
+        let is_known = !self.attachments.has_several_sets() || self.knows_routes(realm);
         let may_send = self.presence.has_joined && !self.to_resume.contains(&ShardId(line.shard));
         let home = place.or(self.home(realm, key).filter(|_| is_known));
         let has_no_node = home.is_none() && is_known && !self.ask_for_set(realm);

@@ -12,6 +12,7 @@ use crate::gateway::lines::{Kind, LineState, Pending, Route};
 use crate::gateway::routes::Place;
 use crate::state::Partition;
 use crate::values::WhenFull;
+use base::ids::RealmId;
 use foldhash::quality::FixedState;
 use model::inbox::{Delivery, Deposit, Down, REQUESTS_MAX, Reason, Request};
 use partitions::{Batch, PartitionId, Partitions};
@@ -68,11 +69,12 @@ impl Gateway {
     }
 
     /// A node that has not heard of any partitions must first have heard the others.
-    pub(super) fn knows_routes(&self) -> bool {
-        let has_heard = || {
-            self.presence.allows_set && self.partitions.are_all_known() && self.partitions.sets().is_empty()
-        };
-        self.attachments.are_all_listed() && (!self.attachments.is_empty() || has_heard())
+    pub(super) fn knows_routes(&mut self, realm: RealmId) -> bool {
+        if self.attachments.is_empty() {
+            let partitions = &self.partitions;
+            return self.presence.allows_set && partitions.are_all_known() && partitions.sets().is_empty();
+        }
+        self.attachments.are_all_listed() || self.unlisted_for(realm).next().is_none()
     }
 
     pub(super) fn is_unable_to_found(&self) -> bool {
@@ -96,7 +98,7 @@ impl Gateway {
         }
         while let Some(next) = state.pending.get(state.submitted) {
             let goes_on = match &next.request {
-                Request::Deposit(_) => self.prepare_deposit(line, state),
+                &Request::Deposit(Deposit { realm, .. }) => self.prepare_deposit(line, state, realm),
                 // Its will must be stored before it is withdrawn.
                 Request::Close { .. } => !has_direct_deposits(state),
                 _ => true,
@@ -114,10 +116,10 @@ impl Gateway {
     }
 
     /// Routes the next deposit, or refuses it. False: it must wait.
-    fn prepare_deposit(&mut self, line: Line, state: &mut LineState) -> bool {
+    fn prepare_deposit(&mut self, line: Line, state: &mut LineState, realm: RealmId) -> bool {
         let at = state.submitted;
-        if !self.knows_routes() && state.pending[at].route.is_none() {
-            if !self.is_unable_to_found() && self.attachments.iter().all(|it| it.is_listed || !it.is_down) {
+        if state.pending[at].route.is_none() && !self.knows_routes(realm) {
+            if !self.is_unable_to_found() && self.unlisted_for(realm).all(|it| !it.is_down) {
                 self.blocked.insert(line);
                 return false;
             }
@@ -125,7 +127,12 @@ impl Gateway {
         }
         // Probes for the later ones go out at once too.
         let end = if self.settings.when_full == WhenFull::Refuse { state.pending.len() } else { at + 1 };
-        while state.routed.max(at) < end && self.knows_routes() {
+        while state.routed.max(at) < end {
+            if let Request::Deposit(next) = &state.pending[state.routed.max(at)].request
+                && !self.knows_routes(next.realm)
+            {
+                break;
+            }
             state.routed = state.routed.max(at) + 1;
             self.route(line, state, state.routed - 1);
         }
@@ -158,10 +165,12 @@ impl Gateway {
         deposit.uri.iter().for_each(|uri| self.routes.matching(deposit.realm, uri, &mut route.targets));
         for share in &deposit.shares {
             let key = share.member.unwrap_or_else(|| group_key(deposit.realm, &share.group));
+            let home = match share.member {
+                Some(_) => self.home(deposit.realm, key),
+                None => self.queue_home(deposit.realm, key),
+            };
             // A realm whose tag has no set yet still has its sessions in another.
-            route
-                .shares
-                .extend(self.home(deposit.realm, key).or_else(|| self.attachments.in_each_set(key).next()));
+            route.shares.extend(home.or_else(|| self.attachments.in_each_set(key).next()));
         }
         if self.attachments.has_several_sets() {
             route.id =
@@ -170,6 +179,8 @@ impl Gateway {
         route.targets.extend_from_slice(&route.shares);
         route.targets.sort_unstable();
         route.targets.dedup();
+        let sources = route.targets.iter().filter(|place| self.attachments[**place].has_heirs);
+        route.versions.extend(sources.filter_map(|&place| Some((place, self.attachments[place].synced?))));
         let follows = || {
             state
                 .pending
@@ -338,6 +349,7 @@ fn envelope<'a>(deposit: &'a Deposit, route: &Route, (place, kind): (Place, &Kin
         expires_ms,
         publisher,
         id: route.id,
+        routed_by: route.versions.iter().find(|it| it.0 == place).map(|it| it.1).unwrap_or_default(),
     }
 }
 
@@ -395,6 +407,7 @@ fn step(request: &Request, envelopes: Vec<(PartitionId, Envelope<String>)>, batc
             Step::Sent { packet, options, payload: batch.payload(&body.0) }
         }
         Request::Close { expiry_s, with_will } => Step::Close { expiry_s, with_will },
+        Request::Unfinished(ref packets) => Step::Unfinished(packets.clone()),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Which partitions have which interests. A node knows no more of the sessions that it has no replica of.
 
+use crate::event::Holding;
 use base::ids::RealmId;
 use base::pattern::PatternMap;
 use foldhash::HashMap;
@@ -21,6 +22,8 @@ pub struct Routes {
     groups: BTreeMap<Interest, Marks>,
     /// The same groups, by realm and name.
     group_names: BTreeSet<(RealmId, String)>,
+    /// The holdings that are no interests.
+    others: BTreeMap<Holding, Marks>,
     /// Interests that have appeared or vanished since the last look.
     pub news: Vec<(Interest, bool)>,
     /// The keys of clients that have a session in several partitions.
@@ -28,13 +31,19 @@ pub struct Routes {
 }
 
 impl Routes {
-    /// `list`: none if the interest has vanished.
-    pub fn set(&mut self, interest: Interest, place: Place, list: Option<u16>) {
+    /// `list`: none if the holding has vanished.
+    pub fn set(&mut self, holding: Holding, place: Place, list: Option<u16>) {
         let change = |marks: &mut Marks| {
             let existed = !marks.is_empty();
             marks.retain(|(marked, _)| *marked != place);
             marks.extend(list.map(|list| (place, list)));
             (existed, marks.len())
+        };
+        let Holding::Interest(interest) = holding else {
+            if change(self.others.entry(holding.clone()).or_default()).1 == 0 {
+                self.others.remove(&holding);
+            }
+            return;
         };
         let (existed, count) = match &interest {
             Interest::Client(key) => {
@@ -72,10 +81,12 @@ impl Routes {
         }
     }
 
-    /// Drops the interests of a partition that this list has not named.
+    /// Drops the holdings of a partition that this list has not named.
     pub fn end_list(&mut self, place: Place, list: u16) {
         let is_stale = |marks: &Marks| marks.iter().any(|it| it.0 == place && it.1 != list);
-        self.select(is_stale).into_iter().for_each(|interest| self.set(interest, place, None));
+        let others = self.others.iter().filter(|(_, marks)| is_stale(marks)).map(|(it, _)| it.clone());
+        let stale: Vec<_> = self.select(is_stale).into_iter().map(Holding::Interest).chain(others).collect();
+        stale.into_iter().for_each(|holding| self.set(holding, place, None));
     }
 
     pub fn all(&self) -> Vec<Interest> {
@@ -105,6 +116,20 @@ impl Routes {
 
     pub fn places_of(&self, key: u64) -> impl Iterator<Item = Place> {
         self.clients.get(&key).into_iter().flatten().map(|(place, _)| *place)
+    }
+
+    /// The partitions that have a queue of the group with this key.
+    pub fn queues_of(&self, key: u64) -> impl Iterator<Item = Place> {
+        self.others.get(&Holding::Queue(key)).into_iter().flatten().map(|(place, _)| *place)
+    }
+
+    /// Each realm with each partition that has anything of it.
+    pub fn realms(&self) -> impl Iterator<Item = (RealmId, Place)> {
+        let realms = self.others.iter().map_while(|(holding, marks)| match holding {
+            Holding::Realm(realm) => Some((*realm, marks)),
+            Holding::Interest(_) | Holding::Queue(_) => None,
+        });
+        realms.flat_map(|(realm, marks)| marks.iter().map(move |(place, _)| (realm, *place)))
     }
 
     /// It may name a place twice.

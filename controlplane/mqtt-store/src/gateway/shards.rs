@@ -21,6 +21,8 @@ pub struct Shards {
     down_bytes: usize,
     serial_last: u64,
     sync_last: u64,
+    /// The next update is sent even if nothing has changed.
+    wants_sync: bool,
     wants_everything: bool,
     /// The last update with an incomplete list.
     incomplete_last: u64,
@@ -121,7 +123,7 @@ impl Shards {
         }
         let was_available = std::mem::replace(&mut self.is_available, is_available);
         let has_news = !news.is_empty() || self.shards.values().any(|shard| !shard.has_list);
-        if !has_news && was_available == is_available {
+        if !std::mem::take(&mut self.wants_sync) && !has_news && was_available == is_available {
             return;
         }
         self.sync_last += 1;
@@ -154,6 +156,12 @@ impl Shards {
             self.down_bytes += weight(&Down::WantsReturns);
             self.downs.push_back((*id, Down::WantsReturns));
         }
+    }
+
+    /// Returns the number of an update that follows all messages so far.
+    pub fn ask_for_sync(&mut self) -> u64 {
+        self.wants_sync = true;
+        self.sync_last + 1
     }
 
     pub fn sync_last(&self) -> u64 {

@@ -137,6 +137,14 @@ impl Partition {
         }
     }
 
+    pub(super) fn confirm(&mut self, key: u64, holder: (NodeId, Line), sequence: u64) {
+        let session = self.sessions.get_mut(&key).filter(|session| holds(session, holder));
+        if let Some(holder) = session.and_then(|session| session.holder.as_mut()) {
+            holder.confirmed = holder.confirmed.max(sequence);
+            holder.wake(key, &mut self.core);
+        }
+    }
+
     pub(super) fn set_data_plane(&mut self, node: NodeId, epoch: Option<u64>) -> usize {
         let known = self.data_planes.get_mut(&node);
         if let Some(known) = known.filter(|known| Some(known.epoch) == epoch) {
@@ -207,10 +215,7 @@ impl Partition {
         for packet in passed.map(|sent| sent.packet).collect::<Vec<_>>() {
             session.settle(core, packet);
         }
-        if let Some(holder) = session.holder.as_mut().filter(|_| core.effects.outputs.contains_key(&node)) {
-            holder.emitted = Some(delivered);
-            holder.wake(key, core);
-        }
+        session.start_emitting(core, delivered);
     }
 }
 
@@ -257,6 +262,11 @@ fn take_step(session: &mut Session, core: &mut Core, entry: &Entry<'_>, step: St
         Step::Sent { packet, options, payload } => {
             let options = Options { expires_ms: core.capped(None), ..options };
             session.keep_sent(core, packet, Item::new(entry.span(payload), options, None, false));
+        }
+        Step::Unfinished(packets) => {
+            if let Some(holder) = &mut session.holder {
+                holder.unfinished = Some(packets.into_iter().collect());
+            }
         }
         Step::Close { .. } => {}
     }

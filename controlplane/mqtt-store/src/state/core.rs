@@ -113,5 +113,6 @@ pub fn envelope_of(realm: RealmId, &Options { qos, retain, expires_ms, .. }: &Op
         expires_ms,
         publisher: None,
         id: 0,
+        routed_by: Version::default(),
     }
 }

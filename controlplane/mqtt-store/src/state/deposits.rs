@@ -99,7 +99,9 @@ impl Partition {
                 self.receivers.retain(|(receiver, _)| receiver == key);
                 self.enqueue_found(envelope, span);
             }
-            Some(bequest) => self.inherit(envelope.realm, bequest, span, self.options_of(envelope)),
+            Some(bequest) => {
+                self.inherit((envelope.realm, envelope.id), bequest, span, self.options_of(envelope))
+            }
         }
         work
     }

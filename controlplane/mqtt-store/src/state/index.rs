@@ -1,6 +1,7 @@
 //! Finds the sessions of a topic in one partition, and counts the interests that gateways must know.
 
 use crate::command::Options;
+use crate::event::Holding;
 use base::ids::RealmId;
 use base::pattern::PatternMap;
 use foldhash::fast::FixedState;
@@ -12,9 +13,9 @@ use std::ops::Bound;
 #[derive(Default)]
 pub struct Index {
     patterns: BTreeMap<RealmId, PatternMap<Sessions>>,
-    interests: BTreeMap<Interest, u32>,
-    /// Interests that have appeared or vanished since the last look.
-    pub news: Vec<(Interest, bool)>,
+    holdings: BTreeMap<Holding, u32>,
+    /// Holdings that have appeared or vanished since the last look.
+    pub news: Vec<(Holding, bool)>,
     /// An estimate of the memory that sessions, filters and wills take.
     pub table_bytes: u64,
 }
@@ -31,15 +32,15 @@ struct Wanted {
 }
 
 impl Index {
-    pub fn count(&mut self, interest: Interest, is_added: bool) {
-        match (self.interests.get_mut(&interest), is_added) {
+    pub fn count(&mut self, holding: Holding, is_added: bool) {
+        match (self.holdings.get_mut(&holding), is_added) {
             (Some(count), true) => return *count += 1,
             (Some(count @ 2..), false) => return *count -= 1,
             (None, false) => return,
-            (None, true) => _ = self.interests.insert(interest.clone(), 1),
-            (Some(_), false) => _ = self.interests.remove(&interest),
+            (None, true) => _ = self.holdings.insert(holding.clone(), 1),
+            (Some(_), false) => _ = self.holdings.remove(&holding),
         }
-        self.news.push((interest, is_added));
+        self.news.push((holding, is_added));
     }
 
     /// Replaces a session's filter by another with the same text. An interest that stays never vanishes.
@@ -48,7 +49,8 @@ impl Index {
             if let Some(filter @ Filter { qos: 1.., policy, .. }) = filter {
                 let (pattern, group) =
                     (filter.pattern.clone(), filter.is_shared.then(|| filter.text.clone()));
-                self.count(Interest::Filter { realm, policy: *policy, pattern, group }, is_added);
+                let interest = Interest::Filter { realm, policy: *policy, pattern, group };
+                self.count(Holding::Interest(interest), is_added);
             }
         }
         self.replace_silently((realm, key), old, new);
@@ -119,9 +121,9 @@ impl Index {
         found.iter_mut().for_each(|(_, options)| options.qos = options.qos.min(published.qos));
     }
 
-    pub fn interests(&self, after: Option<&Interest>) -> impl Iterator<Item = &Interest> {
+    pub fn holdings(&self, after: Option<&Holding>) -> impl Iterator<Item = &Holding> {
         let range = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        self.interests.range::<Interest, _>(range).map(|(interest, _)| interest)
+        self.holdings.range::<Holding, _>(range).map(|(holding, _)| holding)
     }
 }
 

@@ -1,15 +1,26 @@
 //! The beginning and the end of sessions: expiry, wills, removal, and making room.
 
 use crate::command::{Options, Part};
+use crate::event::Holding;
 use crate::state::Partition;
 use crate::state::core::Core;
 use crate::state::index::Index;
 use crate::state::queue::Item;
 use crate::state::session::Session;
 use base::ids::RealmId;
-use model::inbox::{Interest, Reason};
+use model::inbox::{Interest, Reason, WILL_GUARD};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+
+impl Session {
+    /// Beside its filters.
+    pub fn holdings(&self) -> impl Iterator<Item = Holding> {
+        let client = self.is_of_client().then_some(Holding::Interest(Interest::Client(self.key)));
+        let queue = self.group().map(|_| Holding::Queue(self.key));
+        let counts = !self.is_stub() && !self.name.starts_with(WILL_GUARD);
+        [Some(Holding::Realm(self.realm)), client, queue].into_iter().flatten().filter(move |_| counts)
+    }
+}
 
 impl Partition {
     /// Enters a session in the indexes. Its messages count in the usage already.
@@ -21,8 +32,8 @@ impl Partition {
         core.index.table_bytes += weight(&session) + session.will.map_or(0, |(_, span)| span.bytes.into());
         core.timers.extend(session.timer_ms.map(|due| (due, session.key)));
         core.holders.extend(session.holder.iter().map(|it| ((it.node, it.line), session.key)));
+        session.holdings().for_each(|holding| core.index.count(holding, true));
         if session.is_of_client() && !session.is_stub() {
-            core.index.count(Interest::Client(session.key), true);
             self.names.insert((session.realm, session.name.clone()));
         }
         core.effects
@@ -49,8 +60,8 @@ impl Partition {
         core.index.table_bytes -= weight(&session);
         session.timer_ms.into_iter().for_each(|due| _ = core.timers.remove(&(due, key)));
         core.effects.groups.remove(&key);
+        session.holdings().for_each(|holding| core.index.count(holding, false));
         if session.is_of_client() && !session.is_stub() {
-            core.index.count(Interest::Client(key), false);
             self.names.remove(&(session.realm, session.name));
         }
     }

@@ -14,7 +14,8 @@ mod queue;
 mod session;
 mod view;
 
-pub use leading::{Alive, Facts};
+pub use leading::{Alive, Facts, TRANSIT_WAIT_MAX};
+pub use view::Leaver;
 
 use crate::command::{Command, Line, Options, Step, Upkeep};
 use crate::event::{Event, Version};
@@ -164,6 +165,7 @@ impl Partition {
                 self.core.effects.emit(origin, &Event::Abandoned(line));
             }
             Command::Passed { key, line, packet } => self.passed(key, (origin, line), packet),
+            Command::Confirm { key, line, sequence } => self.confirm(key, (origin, line), sequence),
             Command::Open(opening) => self.open(entry, *opening),
             Command::Common(line) => {
                 _ = self.data_planes.entry(origin).or_default().commons.entry(line).or_default()
@@ -193,6 +195,7 @@ impl Partition {
                 return self.sessions.len();
             }
             Command::Move { key, heir } => return self.advance_move(key, heir),
+            Command::Proceed { key, from } => return self.proceed_with_move(key, from),
             Command::Import(import) => self.import(origin, import.map(|payload| entry.span(payload))),
             Command::Upkeep(upkeep) => return self.keep_up(entry, upkeep),
         }
@@ -245,9 +248,9 @@ impl Partition {
 
     /// Counts the changes of the interests, and tells the gateways that watch them.
     fn publish_news(&mut self) {
-        for (interest, exists) in self.core.index.news.drain(..) {
+        for (holding, exists) in self.core.index.news.drain(..) {
             self.core.version.count += 1;
-            let event = Event::Interest(interest, exists);
+            let event = Event::Holding(holding, exists);
             self.leading.watchers().for_each(|node| self.core.effects.emit(node, &event));
         }
     }

@@ -1,25 +1,27 @@
 //! Moves a session to another partition, its *heir*, while publishers go on.
 //!
 //! ```text
-//! source   Draining ───────────▶ Forwarding ──────────▶ Overlapping ─▶ Stub
-//!             │ Head, Sent, Queued   │ Filters, Published    │ End        │ Published
-//! heir     closed ─────────────────────────────────────────▶ open
+//! source   Draining ─▶ Settling ─ wait ─▶ Forwarding ─▶ Overlapping ─ wait ─▶ Stub
+//!             │ Head, Sent, Queued           │ Filters, Published        │ End
+//! heir     closed ───────────────────────────────────────────────────────▶ open
 //! ```
 //! All parts go through the outbox, so each arrives once and in order. From `Filters` on, a publication can
 //! reach the heir both directly and through the source. The heir recognises it by its id. It keeps the direct
 //! ones back until `End`, so that they overtake none that only the source got.
 //!
-//! The stub has no interests, but still forwards what nodes with old routes and other outboxes send to it.
+//! The source waits twice for all deposits in transit. After the first wait, no shard repeats a message that
+//! the heir has without its id. After the second, none is left that goes only to the source. A wait has a
+//! limit, so the stub, which has no interests, still forwards such messages.
 
-use crate::command::{Bequest, Envelope, Head, Options, Part};
-use crate::event::Event;
+use crate::command::{Bequest, Envelope, Head, MoveStage as Stage, Options, Part};
+use crate::event::{Event, Version};
 use crate::state::Partition;
 use crate::state::core::{Core, envelope_of};
 use crate::state::lifecycle::SESSION_WORK;
 use crate::state::queue::Item;
 use crate::state::session::{Sent, Session, flight_of};
 use base::ids::RealmId;
-use model::inbox::{Interest, PACKET_ID_MAX, Reason};
+use model::inbox::{PACKET_ID_MAX, Reason};
 use partitions::PartitionId;
 use partitions::log::Span;
 use serde::{Deserialize, Serialize};
@@ -29,17 +31,7 @@ use std::collections::BTreeSet;
 #[derive(Serialize, Deserialize)]
 pub struct Departure {
     pub heir: PartitionId,
-    stage: Stage,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-enum Stage {
-    /// Pages of the queue are still being unpacked.
-    Draining,
-    Forwarding,
-    /// The heir has had the filters since this time. Deposits that were routed before are still arriving.
-    Overlapping(u64),
-    Stub,
+    pub stage: Stage,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -73,7 +65,7 @@ impl Arrival {
 
 impl Session {
     pub fn is_stub(&self) -> bool {
-        self.departure.as_ref().is_some_and(|departure| departure.stage == Stage::Stub)
+        self.departure.as_ref().is_some_and(|departure| matches!(departure.stage, Stage::Stub(_)))
     }
 
     pub fn is_moving(&self) -> bool {
@@ -99,7 +91,6 @@ impl Session {
         self.tell_heir_with(core, part, Span::default());
     }
 
-    /// The filters follow the last message.
     pub fn bequeath_queue(&mut self, core: &mut Core) {
         while let Some(item) = self.pop(core) {
             let options = item.options();
@@ -108,15 +99,13 @@ impl Session {
         let is_empty = self.queue.front().is_none();
         if let Some(departure) = self.departure.as_mut().filter(|it| is_empty && it.stage == Stage::Draining)
         {
-            departure.stage = Stage::Forwarding;
-            self.tell_heir(core, Part::Filters(self.filters.clone()));
-            self.forwarded_last = core.outbox.sequence_last;
+            departure.stage = Stage::Settling(core.outbox.sequence_last);
         }
     }
 
     /// As [`Session::push`], for a publication to a session that is moving or has just moved.
     pub fn push_in_transit(&mut self, core: &mut Core, envelope: &Envelope<impl Borrow<str>>, item: Item) {
-        let &Envelope { ref uri, qos, retain, id, .. } = envelope;
+        let &Envelope { ref uri, qos, retain, id, routed_by, .. } = envelope;
         if let Some(arrival) = &mut self.arrival {
             if envelope.bequest.is_some() {
                 arrival.hear(core.now_ms);
@@ -128,16 +117,25 @@ impl Session {
                 return;
             }
         }
-        if self.departure.as_ref().is_none_or(|departure| departure.stage == Stage::Draining) {
-            return self.push(core, item);
-        }
-        // Its client is connected elsewhere, if at all, and such a message is not kept for it.
-        if item.qos > 0 {
-            let uri = uri.as_ref().map(|uri| uri.borrow().to_owned());
-            let envelope = Envelope { uri, qos, retain, id, ..envelope_of(self.realm, &item.options()) };
-            core.usage.add(&item);
-            self.bequeath(core, envelope, Part::Published, item);
-        }
+        let options = item.options();
+        let envelope = envelope_of(self.realm, &options);
+        let (envelope, part) = match self.departure.as_ref().map(|departure| departure.stage) {
+            None | Some(Stage::Draining) => return self.push(core, item),
+            // Its client is connected elsewhere, if at all, and such a message is not kept for it.
+            _ if item.qos == 0 => return,
+            // It has gone to the heir too.
+            Some(Stage::Stub(since)) if routed_by.era == since.era && routed_by.count >= since.count => {
+                return;
+            }
+            // The heir has no filters yet.
+            Some(Stage::Settling(_)) => (envelope, Part::Queued(options.identifiers)),
+            Some(Stage::Forwarding | Stage::Overlapping(_) | Stage::Stub(_)) => {
+                let uri = uri.as_ref().map(|uri| uri.borrow().to_owned());
+                (Envelope { uri, qos, retain, ..envelope }, Part::Published)
+            }
+        };
+        core.usage.add(&item);
+        self.bequeath(core, Envelope { id, ..envelope }, part, item);
     }
 
     /// Whether a packet id that was given elsewhere is free here, and is not about to be given.
@@ -176,7 +174,7 @@ impl Session {
     }
 
     fn depart(&mut self, core: &mut Core, heir: PartitionId) {
-        self.dismiss(core, Reason::Interrupted);
+        self.dismiss(core, Reason::Moved);
         self.departure = Some(Box::new(Departure { heir, stage: Stage::Draining }));
         core.leaving.insert(self.key);
         let Self { will, expiry_s, left_ms, dropped, packets_given, .. } = *self;
@@ -225,31 +223,44 @@ impl Partition {
             Stage::Draining => session.bequeath_queue(core),
             // Also its own publications, which those of its next connection must not overtake.
             Stage::Forwarding if !core.outbox.has_through(session.forwarded_last) => {
-                departure.stage = Stage::Overlapping(core.now_ms);
+                // A gateway that has the new version must have the interests of the heir.
+                if let Some(&floor) = core.floors.get(&departure.heir) {
+                    let event = Event::Floor(departure.heir, floor);
+                    self.leading.watchers().for_each(|node| core.effects.emit(node, &event));
+                }
+                core.version.count += 1;
+                departure.stage = Stage::Overlapping(core.version);
             }
-            Stage::Overlapping(since_ms) if since_ms.abs_diff(core.now_ms) >= OVERLAP_MS => {
-                self.leave_stub(key)
-            }
-            Stage::Forwarding | Stage::Overlapping(_) | Stage::Stub => {}
+            Stage::Settling(_) | Stage::Forwarding | Stage::Overlapping(_) | Stage::Stub(_) => {}
         }
         work
     }
 
-    fn leave_stub(&mut self, key: u64) {
-        let (core, Some(session)) = (&mut self.core, self.sessions.get_mut(&key)) else { return };
-        let Some(departure) = &mut session.departure else { return };
-        departure.stage = Stage::Stub;
-        // A gateway that drops the interests of this partition must have those of the heir.
-        if let Some(&floor) = core.floors.get(&departure.heir) {
-            let event = Event::Floor(departure.heir, floor);
-            self.leading.watchers().for_each(|node| core.effects.emit(node, &event));
+    /// Returns the work.
+    pub(super) fn proceed_with_move(&mut self, key: u64, from: Stage) -> usize {
+        let (core, Some(session)) = (&mut self.core, self.sessions.get_mut(&key)) else { return 0 };
+        let Some(departure) = session.departure.as_mut().filter(|it| it.stage == from) else { return 0 };
+        match from {
+            Stage::Settling(_) => {
+                departure.stage = Stage::Forwarding;
+                session.tell_heir(core, Part::Filters(session.filters.clone()));
+                session.forwarded_last = core.outbox.sequence_last;
+            }
+            Stage::Overlapping(since) => self.leave_stub(key, since),
+            Stage::Draining | Stage::Forwarding | Stage::Stub(_) => {}
         }
+        SESSION_WORK
+    }
+
+    fn leave_stub(&mut self, key: u64, since: Version) {
+        let (core, Some(session)) = (&mut self.core, self.sessions.get_mut(&key)) else { return };
+        session.holdings().for_each(|holding| core.index.count(holding, false));
+        session.departure.iter_mut().for_each(|departure| departure.stage = Stage::Stub(since));
         session.tell_heir(core, Part::End);
         for filter in &session.filters {
             core.index.replace((session.realm, key), Some(filter), None);
             core.index.replace_silently((session.realm, key), None, Some(filter));
         }
-        core.index.count(Interest::Client(key), false);
         core.leaving.remove(&key);
         self.names.remove(&(session.realm, session.name.clone()));
         // No other outbox keeps a message for longer.
@@ -259,7 +270,13 @@ impl Partition {
     }
 
     /// Takes a part other than [`Part::Published`].
-    pub(super) fn inherit(&mut self, realm: RealmId, bequest: &Bequest, span: Span, options: Options) {
+    pub(super) fn inherit(
+        &mut self,
+        (realm, id): (RealmId, u64),
+        bequest: &Bequest,
+        span: Span,
+        options: Options,
+    ) {
         let Bequest { key, ref part } = *bequest;
         if let Part::Head(head) = part {
             self.begin_arrival((realm, key), head, span);
@@ -293,7 +310,9 @@ impl Partition {
             // The session here has packet ids of its own. These have reached the client, or are a shard's.
             Part::Sent { packet, is_received, .. } if is_received || packet > PACKET_ID_MAX => {}
             Part::Sent { ref identifiers, .. } | Part::Queued(ref identifiers) => {
-                session.push(core, item(identifiers))
+                if session.arrival.as_mut().is_none_or(|arrival| arrival.is_first_copy(id)) {
+                    session.push(core, item(identifiers));
+                }
             }
             Part::Filters(ref filters) if session.departure.is_none() => {
                 for filter in filters {
@@ -353,7 +372,6 @@ impl Partition {
     }
 }
 
-const OVERLAP_MS: u64 = 400;
 const SILENCE_MS: u64 = 30_000;
 /// After so many, a session opens with what it has: its source may have lost its data.
 const CLOSED_SILENCES_MAX: u8 = 10;

@@ -5,6 +5,10 @@
 //!                  ▲ to_repeat ◀─ the connection ends ─┘
 //! ```
 //! Every replica gives out the same packet ids. So a message can be sent as soon as it is committed.
+//!
+//! A group's QoS 2 message is the exception, because no other member may get it once it was sent. It waits
+//! for a [confirmation](crate::command::Command::Confirm) from the client's node, which a dead node never
+//! gives. So every replica knows which of these messages the client cannot have seen.
 
 use crate::command::{GROUP_PREFIX, Line, Policy, Room, Sender};
 use crate::event::{Claim, Event};
@@ -64,6 +68,16 @@ pub struct Holder {
     pub unacknowledged_bytes: u64,
     pub sent_by_shard: VecDeque<Sent>,
     pub progress_ms: u64,
+    /// The node has agreed to take the deliveries up to this sequence.
+    pub confirmed: u64,
+    /// The packet ids of the open QoS 2 messages that the client was sent, if its shard has reported them.
+    pub unfinished: Option<BTreeSet<u16>>,
+    /// The sequence that the leader has last asked the node to confirm.
+    #[serde(skip)]
+    pub asked: u64,
+    /// Whether the leader has last found the backlog long. None: the shard may not know.
+    #[serde(skip)]
+    pub is_behind: Option<bool>,
     /// The leader has sent the deliveries up to this sequence. None: it waits for the gateway.
     #[serde(skip)]
     pub emitted: Option<u64>,
@@ -91,6 +105,13 @@ pub struct Watermark {
     pub refused_last: u64,
 }
 
+impl Sent {
+    /// Whether it is a group's QoS 2 message that no earlier connection may have been sent.
+    pub fn can_change_member(&self) -> bool {
+        self.item.qos == 2 && !self.is_duplicate && !self.is_received && self.item.group().is_some()
+    }
+}
+
 impl Holder {
     pub fn new((node, line): (NodeId, Line), generation: u64, window: u16, now_ms: u64) -> Box<Self> {
         Box::new(Self {
@@ -106,6 +127,10 @@ impl Holder {
             unacknowledged_bytes: 0,
             sent_by_shard: VecDeque::new(),
             progress_ms: now_ms,
+            confirmed: 0,
+            unfinished: None,
+            asked: 0,
+            is_behind: None,
             emitted: None,
             is_due: false,
         })
@@ -211,7 +236,12 @@ impl Session {
             && !core.limits.are_tables_full;
         let is_taken = new.is_empty() || fits;
         if is_taken {
+            let joins = filters.iter().any(|filter| filter.is_shared);
             filters.into_iter().for_each(|filter| self.set_filter(core, filter));
+            if joins && let Some(holder) = &mut self.holder {
+                holder.is_behind = None;
+                self.report_backlog(core);
+            }
         }
         is_taken
     }
@@ -352,6 +382,28 @@ impl Session {
 
     fn wake(&mut self, core: &mut Core) {
         self.holder.iter_mut().for_each(|holder| holder.wake(self.key, core));
+        self.report_backlog(core);
+    }
+
+    /// Has the leader send the deliveries after `delivered`, if the client's node is attached. That node may
+    /// have missed any earlier event.
+    pub fn start_emitting(&mut self, core: &mut Core, delivered: u64) {
+        if let Some(holder) = self.holder.as_mut().filter(|it| core.effects.outputs.contains_key(&it.node)) {
+            (holder.emitted, holder.asked, holder.is_behind) = (Some(delivered), 0, None);
+            self.wake(core);
+        }
+    }
+
+    /// Tells the shard of a group's member when its backlog gets long, and when it is down to half of that.
+    fn report_backlog(&mut self, core: &mut Core) {
+        let (fill, limits) = (self.fill(), &core.limits);
+        let Some(holder) = self.holder.as_mut().filter(|holder| holder.emitted.is_some()) else { return };
+        let halves = u8::from(holder.is_behind == Some(true));
+        let is_long = fill.messages > BACKLOG_MESSAGES.min(limits.queue_messages_max / 2) >> halves
+            || fill.bytes > BACKLOG_BYTES.min(limits.queue_bytes_max / 2) >> halves;
+        if holder.is_behind.replace(is_long) != Some(is_long) && self.filters.iter().any(|it| it.is_shared) {
+            core.effects.emit(holder.node, &Event::Backlog(holder.line, is_long));
+        }
     }
 
     fn send(&mut self, core: &Core, item: Item) {
@@ -420,16 +472,21 @@ impl Session {
     /// Ends the connection, if there is one.
     pub fn dismiss(&mut self, core: &mut Core, reason: Reason) {
         let Some(holder) = self.holder.take() else { return };
-        let Holder { node, line, unacknowledged, sent_by_shard, .. } = *holder;
+        let Holder { node, line, unacknowledged, sent_by_shard, confirmed, unfinished, .. } = *holder;
         core.holders.remove(&(node, line));
         core.effects.release(node, line);
         core.effects.emit(node, &Event::Closed(line, reason));
         core.effects.greetings.remove(&self.key);
         self.left_ms = core.now_ms;
         let earlier = std::mem::take(&mut self.to_repeat);
-        for sent in unacknowledged.into_iter().chain(earlier).chain(sent_by_shard) {
+        let is_unsent = |sent: &Sent| {
+            sent.sequence > confirmed || unfinished.as_ref().is_some_and(|it| !it.contains(&sent.packet))
+        };
+        let open =
+            unacknowledged.into_iter().map(|sent| (sent.can_change_member() && is_unsent(&sent), sent));
+        for (is_free, sent) in open.chain(earlier.into_iter().chain(sent_by_shard).map(|it| (false, it))) {
             // A QoS 2 message that a member may have seen stays with it [MQTT-4.8.2-4].
-            if sent.item.qos == 0 || (sent.item.qos == 1 && sent.item.group().is_some()) {
+            if is_free || sent.item.qos == 0 || (sent.item.qos == 1 && sent.item.group().is_some()) {
                 self.flight.subtract(flight_of(&sent));
                 core.give_back(self.realm, sent.item, true);
             } else {
@@ -485,5 +542,8 @@ pub fn flight_of(sent: &Sent) -> Fill {
 /// The most that is unacknowledged towards one client. The last message may exceed the bytes.
 pub const WINDOW_MESSAGES_MAX: usize = 1_024;
 const WINDOW_BYTES_MAX: u64 = 1 << 20;
+/// A member with more stored messages or bytes is busy. So is one with half of a limit of its queue.
+const BACKLOG_MESSAGES: usize = WINDOW_MESSAGES_MAX;
+const BACKLOG_BYTES: u64 = 2 * WINDOW_BYTES_MAX;
 const SWEEP_PAUSE_MS: u64 = 1_000;
 const _: () = assert!(WINDOW_MESSAGES_MAX < PACKET_ID_MAX as usize);

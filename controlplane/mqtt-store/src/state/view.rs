@@ -1,12 +1,22 @@
 //! A partition as its node's gateway and operators see it.
 
-use crate::event::Query;
+use crate::command::MoveStage;
+use crate::event::{Holding, Query};
 use crate::state::Partition;
 use crate::state::session::Session;
 use crate::values::{Counters, Listed, Queue, Status};
 use base::ids::{NodeId, RealmId};
-use model::inbox::{Interest, client_key};
+use model::inbox::client_key;
 use partitions::PartitionId;
+
+/// A session that is moving away.
+#[derive(Clone, Copy)]
+pub struct Leaver {
+    pub key: u64,
+    pub realm: RealmId,
+    pub heir: PartitionId,
+    pub stage: MoveStage,
+}
 
 impl Partition {
     pub(crate) fn id(&self) -> PartitionId {
@@ -19,8 +29,8 @@ impl Partition {
     }
 
     /// None: they are not complete.
-    pub(crate) fn interests(&self) -> Option<impl Iterator<Item = &Interest>> {
-        (!self.migration.is_running()).then(|| self.core.index.interests(None))
+    pub(crate) fn holdings(&self) -> Option<impl Iterator<Item = &Holding>> {
+        (!self.migration.is_running()).then(|| self.core.index.holdings(None))
     }
 
     /// The size of the messages, and that of names, filters and wills.
@@ -39,12 +49,12 @@ impl Partition {
         fills.filter(|fill| fill.messages > 1).map(|fill| fill.weight())
     }
 
-    /// The sessions that are leaving, each with its target.
-    pub(crate) fn leaving(&self) -> impl Iterator<Item = (u64, PartitionId)> {
-        self.core
-            .leaving
-            .iter()
-            .filter_map(|key| Some((*key, self.sessions.get(key)?.departure.as_ref()?.heir)))
+    pub(crate) fn leaving(&self) -> impl Iterator<Item = Leaver> {
+        self.core.leaving.iter().filter_map(|&key| {
+            let session = self.sessions.get(&key)?;
+            let departure = session.departure.as_ref()?;
+            Some(Leaver { key, realm: session.realm, heir: departure.heir, stage: departure.stage })
+        })
     }
 
     /// The first realm from `from` on that has a client's session here.

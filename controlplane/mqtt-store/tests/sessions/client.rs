@@ -24,8 +24,6 @@ pub struct Client {
     pub received: BTreeSet<Message>,
     pub from_group: Vec<Message>,
     highest: BTreeMap<String, u16>,
-    /// Messages may come twice or out of order.
-    pub is_lenient: bool,
 }
 
 /// The subscription identifier of the shared filter.
@@ -118,13 +116,9 @@ impl Client {
             self.from_group.push(message);
         } else if self.received.insert(message.clone()) {
             let before = self.highest.insert(message.0.clone(), message.1);
-            assert!(
-                self.is_lenient || before < Some(message.1),
-                "{} got {message:?} after {before:?}",
-                self.name
-            );
+            assert!(before < Some(message.1), "{} got {message:?} after {before:?}", self.name);
         } else {
-            assert!(self.is_lenient || delivery.qos == 1, "{} got {message:?} twice", self.name);
+            assert!(delivery.qos == 1, "{} got {message:?} twice", self.name);
         }
         if delivery.qos == 2 {
             Request::Received(delivery.packet)

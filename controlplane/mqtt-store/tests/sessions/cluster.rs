@@ -1,7 +1,7 @@
 //! Nodes and links. Everything in transit is delayed at random, and lost with its process or link.
 
 use crate::node::{Node, Process};
-use crate::script::REALM;
+use crate::script::{OTHER_REALM, REALM};
 use base::ids::NodeId;
 use fastrand::Rng;
 use model::inbox::{Open, Request};
@@ -126,7 +126,8 @@ impl Cluster {
     /// The node hears that the realm is bound to this tag.
     pub fn bind(&mut self, at: usize, tag: &str) {
         self.nodes[at].binding = tag.into();
-        self.tell(at, |process| process.gateway.set_bindings(vec![(REALM, tag.into())]));
+        let realms = vec![(REALM, tag.into()), (OTHER_REALM, String::new())];
+        self.tell(at, |process| process.gateway.set_bindings(realms));
     }
 
     pub fn bind_all(&mut self, tag: &str) {

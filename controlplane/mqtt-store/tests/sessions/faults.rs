@@ -36,7 +36,7 @@ fn sessions_that_move_between_sets_keep_their_promises() {
 }
 
 #[test]
-fn rules_that_change_during_faults_lose_nothing() {
+fn rules_that_change_during_faults_keep_the_promises() {
     hunt_among(0..2, |seed| World::new(tagged(seed)).rebind_during_faults());
 }
 
@@ -46,13 +46,6 @@ fn tagged(seed: u64) -> Cluster {
         (cluster.partition_settings.count, cluster.nodes[3].stores) = (2, false);
         (0..4).for_each(|at| cluster.set_tags(at, &TAGS[1 + at % 2..]));
     })
-}
-
-#[test]
-fn a_replica_whose_repair_does_not_come_is_fetched_anew() {
-    for (seed, nodes) in [(727, 3), (646, 5)] {
-        World::new(Cluster::new(seed, nodes, settings(1))).play();
-    }
 }
 
 #[test]
@@ -158,7 +151,6 @@ impl World {
     }
 
     fn rebind_during_faults(mut self) {
-        self.clients.iter_mut().for_each(|client| client.is_lenient = true);
         self.suffer(24, Self::fault_or_change);
         let tag = TAGS[self.cluster.rng.usize(..TAGS.len())];
         self.cluster.heal();
@@ -349,7 +341,7 @@ impl World {
             assert_eq!(acknowledged.difference(&client.received).next(), None, "lost for {}", client.name);
             for message in &client.from_group {
                 assert!(
-                    shared.insert(message.clone()) || message.1 % 2 == 1 || client.is_lenient,
+                    shared.insert(message.clone()) || message.1 % 2 == 1,
                     "the group got {message:?} twice"
                 );
             }

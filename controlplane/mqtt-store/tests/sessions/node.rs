@@ -1,6 +1,6 @@
 //! One node: its disks, its shard, and its control plane, which does here what the real driver does.
 
-use crate::script::REALM;
+use crate::script::{OTHER_REALM, REALM};
 use crate::shard::Shard;
 use base::ids::{NodeId, ShardId};
 use model::inbox::Up;
@@ -99,7 +99,7 @@ impl Node {
         };
         let mut gateway = Gateway::new(partitions, settings.0.clone());
         gateway.set_uplink(true);
-        gateway.set_bindings(vec![(REALM, self.binding.clone())]);
+        gateway.set_bindings(vec![(REALM, self.binding.clone()), (OTHER_REALM, String::new())]);
         if self.is_old {
             self.file.get_or_insert_default();
         }

@@ -220,24 +220,59 @@ fn a_follower_that_fails_disturbs_nobody_and_a_leader_only_briefly() {
 
 #[test]
 fn a_damaged_message_is_repaired_from_another_replica() {
-    let mut cluster = with_a_message(3);
-    let text = "precious ".repeat(3_000);
-    cluster.publish(0, "t", &[&text]);
-    cluster.run(1_000);
-    for at in [0, 1] {
-        cluster.kill(at);
-        let bytes: Vec<u8> =
-            cluster.nodes[at].log.state().files.values().flat_map(|file| file.cached.clone()).collect();
-        cluster.nodes[at].log.flip(bytes.windows(8).rposition(|it| it == b"precious").unwrap());
+    // The long one causes a snapshot. The short one stays in an entry, which a start reads.
+    for (text, is_found_at_start) in [("precious ".repeat(3_000), false), ("precious".into(), true)] {
+        let mut cluster = with_a_message(3);
+        cluster.publish(0, "t", &[&text]);
+        // A leader takes no snapshot until its transfers to new members have ended.
+        cluster.run(5_000);
+        for at in [0, 1] {
+            cluster.kill(at);
+            damage_precious(&cluster.nodes[at].log);
+        }
+        cluster.heal();
+        assert_eq!(cluster.process(0).gateway.partitions().counters().damaged, u64::from(is_found_at_start));
+        cluster.run(2_000);
+        cluster.change_presence(2, |presence| presence.is_stopping = true);
+        cluster.run(1_000);
+        assert_eq!(cluster.collect(0, "a"), ["1", &text]);
+        let counters = [0, 1].map(|at| cluster.process(at).gateway.partitions().counters());
+        assert!(counters.iter().any(|it| it.repaired > 0), "{counters:?}");
+        assert!(counters.iter().all(|it| it.snapshots_installed == 0), "{counters:?}");
     }
-    cluster.heal();
-    cluster.run(2_000);
-    cluster.change_presence(2, |presence| presence.is_stopping = true);
+}
+
+fn damage_precious(log: &SimDisk) {
+    let bytes: Vec<u8> = log.state().files.values().flat_map(|file| file.cached.clone()).collect();
+    log.flip(bytes.windows(8).rposition(|it| it == b"precious").unwrap());
+}
+
+#[test]
+fn a_replica_whose_repair_does_not_come_is_fetched_anew_after_ten_seconds() {
+    let mut cluster = Cluster::prepared(1, 4, settings(1), |cluster| {
+        (cluster.partition_settings.count, cluster.nodes[3].is_outside) = (1, true);
+    });
+    cluster.absent_subscriber(1, "a", "t");
+    cluster.publish(1, "t", &["precious"]);
     cluster.run(1_000);
-    assert_eq!(cluster.collect(0, "a"), ["1", &text]);
-    // A replica that finds the damage at its start may be fetched anew instead.
-    let counters = [0, 1].map(|at| cluster.process(at).gateway.partitions().counters());
-    assert!(counters.iter().any(|it| it.damaged > 0 && it.repaired + it.fetched_bytes > 0));
+    cluster.kill(0);
+    damage_precious(&cluster.nodes[0].log);
+    // A snapshot takes the entry from node 1. Node 2 is replaced, and never says that it lacks it too.
+    let text = "x".repeat(10_000);
+    cluster.publish(1, "t", &[&text]);
+    cluster.nodes[3].is_outside = false;
+    cluster.start(3);
+    cluster.change_presence(2, |presence| presence.is_leaving = true);
+    assert!(cluster.run_until(10_000, |it| it.process(2).gateway.partitions().evacuation().1.is_empty()));
+    cluster.kill(2);
+    cluster.start(0);
+    let began = cluster.now;
+    assert!(cluster.run_until(15_000, |it| it.process(0).gateway.partitions().counters().fetched_bytes > 0));
+    assert!(cluster.now - began >= 10_000, "{} ms", cluster.now - began);
+    let counters = cluster.process(0).gateway.partitions().counters();
+    assert_eq!((counters.damaged, counters.repaired), (1, 0));
+    assert!(cluster.run_until(5_000, Cluster::is_healthy));
+    assert_eq!(cluster.collect(0, "a"), ["precious", &text]);
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Nodes that do not store, and realms that are bound to tagged nodes.
 
 use crate::cluster::Cluster;
-use crate::script::{body, deposit, open, settings};
-use model::inbox::{Open, Reason, Request, Will};
+use crate::script::{GROUP, OTHER_REALM, REALM, body, deposit, filter, open, settings};
+use model::inbox::{Deposit, Open, Reason, Request, Share, Will, client_key};
 use mqtt_store::Partition;
 use partitions::Restore;
 use partitions::log::testing::SimDisk;
@@ -113,6 +113,105 @@ fn sessions_follow_the_tag_of_their_realm_and_replicas_that_of_their_nodes() {
     await_holders(&mut cluster, "x", &[0, 1]);
     assert_eq!(cluster.collect(0, "a"), texts);
     cluster.assert_empties();
+}
+
+/// Node 3 has the tag, and alone stores its set.
+fn with_a_tagged_node() -> Cluster {
+    Cluster::prepared(1, 4, settings(1), |cluster| {
+        cluster.partition_settings.count = 1;
+        cluster.set_tags(3, &["x"]);
+    })
+}
+
+#[test]
+fn a_set_that_is_down_holds_up_only_the_realms_that_it_may_have() {
+    let mut cluster = with_a_tagged_node();
+    cluster.bind_all("x");
+    cluster.absent_subscriber(3, "a", "t");
+    let other = || Open { realm: OTHER_REALM, ..open("b") };
+    let connection = cluster.connect(0, other());
+    assert_eq!(cluster.ask(connection, Request::Subscribe(vec![filter("t")])), Some(true));
+    // The answers to a publication in the other realm, and to one in the bound realm.
+    let restart = |cluster: &mut Cluster, nodes: &[usize]| {
+        nodes.iter().for_each(|at| cluster.kill(*at));
+        nodes.iter().for_each(|at| cluster.start(*at));
+        cluster.run(3_000);
+        assert_eq!(cluster.is_present(2, other()), Ok(true));
+        let outbox = cluster.connect(2, open(""));
+        [OTHER_REALM, REALM]
+            .map(|realm| cluster.ask(outbox, Request::Deposit(Deposit { realm, ..deposit("t", "1") })))
+    };
+    cluster.kill(3);
+    assert_eq!(restart(&mut cluster, &[2]), [Some(true), None]);
+    // The session cannot follow. A node learns that from the others, or from its own disk.
+    cluster.bind_all("");
+    cluster.lose_disk(2);
+    assert_eq!(restart(&mut cluster, &[2]), [Some(true), None]);
+    assert_eq!(restart(&mut cluster, &[0, 1, 2]), [Some(true), None]);
+    cluster.heal();
+    await_sessions_in(&mut cluster, "");
+    cluster.run(1_000);
+    cluster.kill(3);
+    assert_eq!(restart(&mut cluster, &[2]), [Some(true); 2]);
+}
+
+#[test]
+fn a_bound_realm_does_not_need_the_set_without_a_tag() {
+    let mut cluster = with_a_tagged_node();
+    cluster.nodes[2].stores = false;
+    cluster.kill(2);
+    cluster.start(2);
+    let connection = cluster.subscriber(0, "a", "t");
+    cluster.bind_all("x");
+    assert_eq!(cluster.closed(connection), Reason::Moved);
+    await_sessions_in(&mut cluster, "x");
+    cluster.run(1_000);
+    (0..3).for_each(|at| cluster.kill(at));
+    cluster.start(2);
+    cluster.run(3_000);
+    assert_eq!(cluster.publish(2, "t", &["1"]), 1);
+    assert_eq!(cluster.collect(2, "a"), ["1"]);
+}
+
+#[test]
+fn a_move_waits_for_a_shard_that_may_repeat_a_deposit() {
+    let mut cluster = Cluster::prepared(1, 2, settings(1), |cluster| {
+        cluster.nodes[1].stores = false;
+        cluster.set_tags(0, &["x"]);
+    });
+    cluster.absent_subscriber(0, "a", "t");
+    let outbox = cluster.connect(1, open(""));
+    cluster.request(outbox, Request::Deposit(deposit("t", "1")));
+    assert!(cluster.run_until(1_000, |it| it.sum(|status| status.queued) == 1));
+    cluster.kill_control_plane(1);
+    cluster.bind_all("x");
+    cluster.run(4_000);
+    assert!(cluster.nodes[1].shard.lines[&outbox.number].events.is_empty(), "the shard has no answer");
+    cluster.start(1);
+    assert_eq!(cluster.answer(outbox), Some(true));
+    await_sessions_in(&mut cluster, "x");
+    assert_eq!(cluster.collect(0, "a"), ["1"]);
+    // But not for ever.
+    cluster.kill_control_plane(1);
+    cluster.bind_all("");
+    assert!(cluster.run_until(45_000, |it| it.tags_with_sessions().into_iter().eq([""])));
+}
+
+#[test]
+fn the_queue_of_an_absent_group_keeps_its_order_while_its_realm_is_rebound() {
+    let mut cluster = Cluster::prepared(1, 1, settings(1), |cluster| cluster.set_tags(0, &["x", "y"]));
+    cluster.absent_subscriber(0, "a", GROUP);
+    let (outbox, tags) = (cluster.connect(0, open("")), ["", "x", "y", "", "y", "x"]);
+    for (count, tag) in tags.into_iter().enumerate() {
+        cluster.bind_all(tag);
+        await_sessions_in(&mut cluster, tag);
+        let shares = vec![Share { group: GROUP.into(), member: None }];
+        let deposit = Deposit { uri: None, shares, ..deposit("", &count.to_string()) };
+        assert_eq!(cluster.ask(outbox, Request::Deposit(deposit)), Some(true));
+    }
+    let member = cluster.connect(0, open("a"));
+    cluster.nodes[0].shard.member = Some(client_key(REALM, "a"));
+    assert_eq!(cluster.drain(member), ["0", "1", "2", "3", "4", "5"]);
 }
 
 #[test]

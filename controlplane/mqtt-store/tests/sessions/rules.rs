@@ -1,6 +1,6 @@
 //! One rule of persistent sessions at a time.
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Connection};
 use crate::script::{EXPIRY_S, GROUP, REALM, body, deposit, filter, open, settings};
 use model::inbox::{Delivery, Deposit, Filter, Interest, Open, Reason, Request, Share, Will, client_key};
 use mqtt_store::{Settings, WhenFull};
@@ -213,6 +213,61 @@ fn a_group_keeps_messages_for_a_later_member() {
     let later = cluster.subscriber(2, "b", GROUP);
     cluster.nodes.iter_mut().for_each(|node| node.shard.member = Some(client_key(REALM, "b")));
     assert_eq!(cluster.drain(later), ["unacknowledged", "waiting"]);
+}
+
+/// Publishes with QoS 2 to the group's member "a".
+fn give_jobs(cluster: &mut Cluster, outbox: Connection, texts: &[&str]) {
+    for text in texts {
+        let shares = vec![Share { group: GROUP.into(), member: Some(client_key(REALM, "a")) }];
+        let job = Deposit { uri: None, shares, qos: 2, ..deposit("", text) };
+        assert_eq!(cluster.ask(outbox, Request::Deposit(job)), Some(true));
+    }
+}
+
+#[test]
+fn a_group_gets_back_the_qos_2_messages_that_a_member_was_never_sent() {
+    for is_killed in [true, false] {
+        let mut cluster =
+            Cluster::new(1, 3, Settings { stand_in_after: Duration::from_secs(4), ..settings(1) });
+        let (leaver, other) = (cluster.subscriber(0, "a", GROUP), cluster.subscriber(2, "b", GROUP));
+        cluster.nodes.iter_mut().for_each(|node| node.shard.member = Some(client_key(REALM, "b")));
+        let outbox = cluster.connect(1, open(""));
+        give_jobs(&mut cluster, outbox, &["sent"]);
+        let sent = cluster.delivery(leaver).unwrap();
+        if is_killed {
+            cluster.kill(0);
+            give_jobs(&mut cluster, outbox, &["unsent"]);
+            cluster.run(6_000);
+        } else {
+            give_jobs(&mut cluster, outbox, &["unsent"]);
+            cluster.delivery(leaver).unwrap();
+            cluster.request(leaver, Request::Unfinished(vec![sent.packet]));
+            cluster.close(leaver);
+        }
+        assert_eq!(cluster.drain(other), ["unsent"]);
+        assert_eq!(cluster.collect(1, "a"), ["sent"]);
+    }
+}
+
+#[test]
+fn the_shard_of_a_group_member_learns_of_a_long_backlog() {
+    let mut cluster = Cluster::new(1, 1, Settings { queue_messages_max: 8, ..settings(1) });
+    let (member, outbox) = (cluster.subscriber(0, "a", GROUP), cluster.connect(0, open("")));
+    let report = |cluster: &mut Cluster| {
+        cluster.run(1_000);
+        cluster.nodes[0].shard.lines.get_mut(&member.number).unwrap().has_long_backlog.take()
+    };
+    give_jobs(&mut cluster, outbox, &["job"; 4]);
+    assert_eq!(report(&mut cluster), Some(false));
+    give_jobs(&mut cluster, outbox, &["job"]);
+    assert_eq!(report(&mut cluster), Some(true));
+    cluster.break_uplink(0);
+    assert_eq!(report(&mut cluster), Some(true), "the shard may have missed it");
+    for expected in [None, None, Some(false)] {
+        let packet = cluster.delivery(member).unwrap().packet;
+        cluster.request(member, Request::Acknowledged(packet));
+        assert_eq!(report(&mut cluster), expected);
+    }
 }
 
 #[test]

@@ -8,6 +8,8 @@ use mqtt_store::Settings;
 use std::time::Duration;
 
 pub const REALM: RealmId = RealmId(7);
+/// It is never bound.
+pub const OTHER_REALM: RealmId = RealmId(8);
 pub const GROUP: &str = "$share/g/jobs";
 /// Longer than any clock is wrong.
 pub const EXPIRY_S: u32 = 5 * 86_400;

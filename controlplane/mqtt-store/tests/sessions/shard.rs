@@ -30,6 +30,8 @@ pub struct Line {
     number_last: u64,
     delivered: u64,
     is_closed: bool,
+    /// As last reported.
+    pub has_long_backlog: Option<bool>,
     /// For the client.
     pub events: VecDeque<Event>,
 }
@@ -92,6 +94,7 @@ impl Shard {
             | Down::Refused { connection, .. }
             | Down::Deliver { connection, .. }
             | Down::Release { connection, .. }
+            | Down::Backlog { connection, .. }
             | Down::Closed { connection, .. } => self.lines.get_mut(&connection).unwrap().take(down),
         }
     }
@@ -115,6 +118,7 @@ impl Line {
         match &down {
             Down::Opened { .. } => assert!(self.opening.take().is_some()),
             Down::Closed { .. } => self.is_closed = true,
+            Down::Backlog { is_long, .. } => return self.has_long_backlog = Some(*is_long),
             Down::Done { number, .. } => return self.finish(*number),
             Down::Refused { number, .. } => {
                 self.finish(number - 1);

@@ -136,7 +136,7 @@ impl<M: Machine> Restore<M> {
     /// Makes `node` the only voter. Partitions of which the backup has no replica begin empty.
     pub fn finish(mut self, node: NodeId) -> io::Result<()> {
         let Some(mut log) = self.log else { return Ok(()) };
-        write_node_record(&mut log, &self.tags, &Default::default());
+        write_node_record(&mut log, &(self.tags, Default::default(), None));
         for id in self.sets.into_values().flat_map(SetId::partitions) {
             let (applied, mut machine) = self.machines.remove(&id).unwrap_or_else(|| {
                 log.create(id.replica());

@@ -18,7 +18,7 @@ use crate::machine::Machine;
 use crate::peers::Peers;
 use crate::replica::{Damaged, Outdated, Replica};
 use crate::stream::Arrival;
-use crate::values::{Counters, Event, Member, Settings};
+use crate::values::{Counters, Event, Member, Settings, Tenants};
 use crate::wire::{Down, Message, Note, Status};
 use base::compact::{append, decode};
 use base::ids::NodeId;
@@ -36,6 +36,7 @@ pub struct Partitions<M> {
     /// Greater than at any earlier start.
     epoch: u64,
     sets: Sets,
+    tenants: Option<Tenants>,
     replicas: BTreeMap<PartitionId, Box<Replica<M>>>,
     damaged: BTreeMap<PartitionId, Damaged>,
     incoming: incoming::Incoming<M>,
@@ -71,7 +72,8 @@ impl Shared {
     }
 }
 
-/// Holds the sets and the forgotten nodes, which a node without replicas must remember too.
+/// What a node without replicas must remember too: the sets, the forgotten nodes and the tenants.
+type NodeRecord = (Sets, BTreeSet<NodeId>, Option<Tenants>);
 const NODE_RECORD: ReplicaId = ReplicaId(0);
 
 impl<M: Machine> Partitions<M> {
@@ -85,7 +87,7 @@ impl<M: Machine> Partitions<M> {
     ) -> io::Result<Self> {
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut log = Log::open(disk, segment_bytes, rng.u32(..))?;
-        let (sets, forgotten) = read_node_record(&mut log)?;
+        let (sets, forgotten, tenants) = read_node_record(&mut log)?;
         let stored: Vec<_> =
             log.replicas().map(|(id, it)| (id, it.snapshot().is_some() || it.is_suspect())).collect();
         let own = Status {
@@ -100,6 +102,7 @@ impl<M: Machine> Partitions<M> {
             shared: Shared { now, wall_ms, ahead_ms: 0, beat_at: now, settings, peers, log: Mutex::new(log) },
             epoch,
             sets,
+            tenants,
             replicas: BTreeMap::new(),
             damaged: BTreeMap::new(),
             incoming: incoming::Incoming::new(now),
@@ -389,14 +392,15 @@ impl<M: Machine> Partitions<M> {
     }
 
     fn store_node_record(&mut self) {
-        write_node_record(&mut self.shared.cx().log(), &self.sets, &self.shared.peers.forgotten);
+        let record = (self.sets.clone(), self.shared.peers.forgotten.clone(), self.tenants.clone());
+        write_node_record(&mut self.shared.cx().log(), &record);
         self.statuses.has_news = true;
     }
 }
 
-fn write_node_record(log: &mut SharedLog, sets: &Sets, forgotten: &BTreeSet<NodeId>) {
+fn write_node_record(log: &mut SharedLog, record: &NodeRecord) {
     let mut state = Vec::new();
-    append(&mut state, &(sets, forgotten));
+    append(&mut state, record);
     log.create(NODE_RECORD);
     let snapshot =
         Snapshot { last: EntryId { index: 1, term: 1 }, state: &state, live: Vec::new(), keep_from: 2 };
@@ -404,7 +408,7 @@ fn write_node_record(log: &mut SharedLog, sets: &Sets, forgotten: &BTreeSet<Node
 }
 
 /// A damaged record reads as empty: the replicas name the sets too, and other nodes their tags.
-fn read_node_record(log: &mut SharedLog) -> io::Result<(Sets, BTreeSet<NodeId>)> {
+fn read_node_record(log: &mut SharedLog) -> io::Result<NodeRecord> {
     let Some((_, span)) = log.replica(NODE_RECORD).and_then(|it| it.snapshot()) else {
         return Ok(Default::default());
     };

@@ -172,6 +172,7 @@ impl<M: Machine> Partitions<M> {
                 self.shared.cx().log().remove(id.replica());
             }
             self.sets.clear();
+            self.tenants = None;
             self.shared.peers.drop_all();
             self.clients = Default::default();
             self.store_node_record();

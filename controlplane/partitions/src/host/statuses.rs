@@ -6,8 +6,8 @@
 use crate::host::Partitions;
 use crate::ids::Set;
 use crate::machine::Machine;
-use crate::values::Intent;
-use crate::wire::{Figures, Message, Report, SETS_MAX, Status};
+use crate::values::{Intent, Tenants};
+use crate::wire::{Figures, Message, Report, SETS_MAX, Status, TENANTS_MAX};
 use base::ids::NodeId;
 use std::time::{Duration, Instant};
 
@@ -54,6 +54,15 @@ impl<M: Machine> Partitions<M> {
         self.shared.peers.own.wanted_tags = tags;
     }
 
+    /// Stores them, and tells the other nodes. Too many count as unknown.
+    pub fn set_tenants(&mut self, tenants: Tenants) {
+        let tenants = (tenants.len() <= TENANTS_MAX).then_some(tenants);
+        if self.tenants != tenants {
+            self.tenants = tenants;
+            self.store_node_record();
+        }
+    }
+
     pub(super) fn announce(&mut self) {
         let (now, statuses) = (self.shared.now, &mut self.statuses);
         let has_news = std::mem::take(&mut statuses.has_news);
@@ -77,6 +86,7 @@ impl<M: Machine> Partitions<M> {
             self.replicas.values().map(|replica| replica.report()).chain(repairing).collect();
         reports.sort_unstable_by_key(|report| report.partition);
         reports.retain(|report| self.planning.founded.is_none_or(|(set, _)| set != report.partition.set()));
+        self.shared.peers.own.tenants = self.tenants.as_ref().filter(|_| !reports.is_empty()).cloned();
         self.shared.peers.own.reports = reports;
         self.list_sets();
         let (peers, statuses) = (&mut self.shared.peers, &mut self.statuses);

@@ -3,7 +3,7 @@
 use crate::host::Partitions;
 use crate::ids::{PartitionId, Set};
 use crate::machine::Machine;
-use crate::values::{Counters, Health, Intent, PartitionView, REPLICAS, ReplicaView};
+use crate::values::{Counters, Health, Intent, PartitionView, REPLICAS, ReplicaView, Tenants};
 use base::ids::NodeId;
 use consensus::engine::RaftMember;
 use std::time::Instant;
@@ -27,12 +27,23 @@ impl<M: Machine> Partitions<M> {
         self.sets.get(&id.set()).map_or("", String::as_str)
     }
 
+    /// As they were [set](Self::set_tenants) last, perhaps in an earlier run.
+    pub fn tenants(&self) -> Option<&Tenants> {
+        self.tenants.as_ref()
+    }
+
+    /// As the other nodes that are up and have replicas know them.
+    pub fn tenants_of_others(&self) -> impl Iterator<Item = &Tenants> {
+        let peers = &self.shared.peers;
+        peers.holders.iter().filter_map(|&node| peers.status(node)?.tenants.as_ref())
+    }
+
     /// Whether a node is up on which a set with this tag could be founded.
     pub fn has_node_for(&self, tag: &str) -> bool {
         self.shared.peers.suited(tag).next().is_some()
     }
 
-    /// Rises when the members, their sets or their intents change.
+    /// Rises when the members, their sets, their tenants or their intents change.
     pub fn revision(&self) -> u64 {
         self.statuses.revision
     }

@@ -50,6 +50,8 @@ struct Line {
     /// The sequence number of the last delivery.
     delivered: u64,
     is_closing: bool,
+    /// The inbox has reported its backlog, so it takes [`Request::Unfinished`].
+    is_of_member: bool,
 }
 
 /// The step that waits until a request is stored.
@@ -250,6 +252,17 @@ impl Lines {
         line.slot
     }
 
+    /// Notes that the inbox knows the line's session as a member of a group. Returns the slot of its client.
+    pub fn note_member(&mut self, connection: u64) -> Option<Slot> {
+        let line = self.lines.get_mut(&connection)?;
+        line.is_of_member = true;
+        line.slot
+    }
+
+    pub fn is_of_member(&self, connection: u64) -> bool {
+        self.lines.get(&connection).is_some_and(|line| line.is_of_member)
+    }
+
     /// Forgets a line. Returns the steps that waited for it in vain.
     pub fn remove(&mut self, connection: u64) -> Vec<Continuation> {
         let continuations = std::iter::from_fn(|| self.next_answered(connection, u64::MAX)).collect();
@@ -338,6 +351,7 @@ fn request_bytes(up: &Up) -> usize {
         Request::Subscribe(filters) => filters.iter().map(|it| it.text.len() + it.pattern.len()).sum(),
         Request::Unsubscribe(filters) => filters.iter().map(String::len).sum(),
         Request::Sent(delivery) => delivery.body.0.len(),
+        Request::Unfinished(packets) => size_of_val(&packets[..]),
         _ => 0,
     };
     REQUEST_BYTES + own

@@ -15,6 +15,20 @@ use crate::relay::Relay;
 use crate::uplink::FeedUp;
 
 impl Relay {
+    /// Whether the lane to a node for a key has lost its connection, or failed to get one, and tries again.
+    #[inline]
+    pub(crate) fn is_reconnecting(&self, node: u16, key: u32) -> bool {
+        let lane = self.lanes.get(self.lane_of(node, key)).and_then(Option::as_ref);
+        lane.is_some_and(|lane| lane.failures > 0)
+    }
+
+    /// Whether that lane has no connection, and the node's port is closed or its witness has given up.
+    #[inline]
+    pub(crate) fn is_unreachable(&self, node: u16, key: u32) -> bool {
+        let lane = self.lanes.get(self.lane_of(node, key)).and_then(Option::as_ref);
+        lane.is_some_and(|it| !it.is_open() && (it.has_ended || it.sighting.has_ended || it.sighting.is_down))
+    }
+
     /// Starts over with a new circuit to the control plane, which will send a new list of nodes to watch.
     pub(crate) fn restart_reach_reports(&mut self, env: &mut ShardEnv) {
         env.nodes.watch(&[]);

@@ -279,6 +279,16 @@ fn messages_go_to_the_node_then_to_its_domain_then_anywhere() {
 }
 
 #[test]
+fn the_far_members_of_a_group_share_its_messages_as_soon_as_the_near_node_dies() {
+    let mut rig = domains();
+    let members = [2, 1, 1].map(|node| member(&mut rig, node, "$share/g/a/+"));
+    let publisher = mqtt(&mut rig, 0);
+    rig.kill_unnoticed(2);
+    publish(&mut rig, publisher);
+    assert_eq!(parts(&mut rig, members), [0, 30, 30]);
+}
+
+#[test]
 fn a_message_that_near_members_cannot_take_reaches_a_far_one() {
     for filter in ["$share/g/a/+", "$oshare/g/a/+"] {
         let mut rig = domains();

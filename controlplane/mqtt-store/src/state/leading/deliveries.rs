@@ -50,12 +50,7 @@ impl Partition {
             sent: session.sent().map(|sent| sent.packet).filter(|packet| *packet > PACKET_ID_MAX).collect(),
         };
         self.core.effects.emit(holder.node, &Event::Opened(holder.line, Box::new(opened), claim));
-        if let Some(holder) =
-            session.holder.as_mut().filter(|it| self.core.effects.outputs.contains_key(&it.node))
-        {
-            holder.emitted = Some(0);
-            holder.wake(key, &mut self.core);
-        }
+        session.start_emitting(&mut self.core, 0);
     }
 
     /// Sessions take turns, so a long backlog does not hold up the others of its node.
@@ -76,6 +71,13 @@ impl Partition {
                 holder.is_due = false;
                 for sent in open.range(open.partition_point(|sent| sent.sequence <= emitted)..) {
                     let Sent { ref item, packet, sequence, is_duplicate, is_received, .. } = *sent;
+                    if sent.can_change_member() && sequence > holder.confirmed {
+                        if holder.asked <= holder.confirmed {
+                            holder.asked = holder.sequence_last;
+                            output.push(&Event::Confirm(line, holder.asked));
+                        }
+                        break;
+                    }
                     let is_repeated = last_span == Some(item.span);
                     payload.clear();
                     let read = match () {

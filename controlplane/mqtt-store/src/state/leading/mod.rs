@@ -7,7 +7,10 @@ mod forwarding;
 mod hands;
 mod pages;
 mod returns;
+mod transit;
 mod watchers;
+
+pub use transit::TRANSIT_WAIT_MAX;
 
 use crate::command::{Command, Limits, Upkeep};
 use crate::event::{Event, Probe, Tell};
@@ -41,6 +44,7 @@ pub struct Leading {
     watchers: watchers::Watchers,
     hands: hands::Hands,
     returns: returns::Returns,
+    transit: transit::Transit,
     trays: BTreeMap<partitions::PartitionId, forwarding::Tray>,
     /// Since when the new connection of each session has waited for the will of the last one.
     will_waits: BTreeMap<u64, Instant>,
@@ -133,6 +137,7 @@ impl Partition {
         self.leading.watchers.remove(node);
         self.leading.orphans.remove(&node);
         self.leading.hands.detach(node);
+        self.leading.transit.detach(node);
     }
 
     pub(super) fn take_tell(&mut self, node: NodeId, tell: Tell) {
@@ -145,6 +150,9 @@ impl Partition {
                 self.leading.trays.entry(target).or_default().set_taken(through, version)
             }
             Tell::Orphans(orphans) => _ = self.leading.orphans.insert(node, orphans),
+            Tell::FlushAll(ticket) => self.leading.transit.begin_flush(node, ticket),
+            Tell::Flushed(ticket) => self.leading.transit.note_flushed(node, ticket),
+            Tell::Drain { ticket, source, heirs } => self.begin_drain((node, ticket), source, heirs),
             Tell::Returned(keys) => self.note_returned(node, &keys),
             Tell::Probe(probe) => self.leading.probes.push_back((node, probe)),
             Tell::Sessions(ticket, query) => {
@@ -169,6 +177,8 @@ impl Partition {
             self.answer_probes(&mut turn);
             self.send_deliveries(&mut turn);
             self.forward(&mut turn);
+            self.tend_flush(&turn);
+            self.tend_drains();
             self.hand_out(&mut turn);
         }
         self.tend_pages(&mut turn);

@@ -1,10 +1,9 @@
 //! Brings a partition's interests to all gateways, and learns when their shards have them in force.
 
-use crate::event::{Event, Version};
+use crate::event::{Event, Holding, Version};
 use crate::state::Partition;
 use crate::state::leading::Turn;
 use base::ids::NodeId;
-use model::inbox::Interest;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -25,8 +24,8 @@ struct Watcher {
 enum Stage {
     /// With the version that it has.
     New(Option<Version>),
-    /// With the last interest that it has got.
-    Listing(Option<Interest>),
+    /// With the last holding that it has got.
+    Listing(Option<Holding>),
     Listed,
 }
 
@@ -41,6 +40,10 @@ impl Watchers {
 
     pub fn has(&self, node: NodeId) -> bool {
         self.watchers.contains_key(&node)
+    }
+
+    pub fn is_listed(&self, node: NodeId) -> bool {
+        self.watchers.get(&node).is_some_and(|watcher| matches!(watcher.stage, Stage::Listed))
     }
 
     pub fn confirm(&mut self, node: NodeId, changes: u64) {
@@ -71,12 +74,12 @@ impl Partition {
             }
             if let Stage::Listing(last) = &mut watcher.stage {
                 let (start, mut is_whole) = (last.clone(), true);
-                for interest in self.core.index.interests(start.as_ref()) {
+                for holding in self.core.index.holdings(start.as_ref()) {
                     is_whole = output.bytes() < turn.leader.room(node);
                     if !is_whole {
                         break;
                     }
-                    output.push(&Event::Interest(last.insert(interest.clone()).clone(), true));
+                    output.push(&Event::Holding(last.insert(holding.clone()).clone(), true));
                 }
                 if is_whole {
                     output.push(&Event::Listed);

@@ -6,6 +6,9 @@
 //!
 //! In a realm with `prefer_local`, a message's first try is among the nearest members. Distances differ from
 //! node to node, so further tries go over all members, in the order that all shards agree on.
+//!
+//! A node that has died stays live for seconds, but its broken connections show at once. Its members are
+//! chosen only if there are no others.
 
 use crate::broker::keys::score;
 use crate::env::ShardEnv;
@@ -19,8 +22,33 @@ const RESTART_TRIES_MAX: u8 = 8;
 /// Estimated cost of ranking a member.
 const RANK_NS: usize = 4;
 
-/// Moves an address on to its next member. A message tries at most 255.
+/// Moves an address on to its next member, if possible on no node that `is_lost`.
 pub(super) fn next(
+    group: &mut Group,
+    address: &mut Address,
+    (mut live, prefers_local): (NodeSet, bool),
+    is_lost: impl Fn(u16) -> bool,
+    env: &mut ShardEnv,
+) -> Option<(Member, Source)> {
+    let (before, mut first) = ((*address, group.turn), None);
+    loop {
+        match next_among(group, address, (live, prefers_local), env) {
+            Some(chosen @ (_, Source::Node(node))) if is_lost(node) => {
+                first.get_or_insert((chosen, (*address, group.turn)));
+                (*address, group.turn) = before;
+                live.remove(node);
+            }
+            Some(chosen) => return Some(chosen),
+            None => break,
+        }
+    }
+    let (chosen, after) = first?;
+    (*address, group.turn) = after;
+    Some(chosen)
+}
+
+/// The same among the members of this node and the `live` ones. A message tries at most 255.
+fn next_among(
     group: &mut Group,
     address: &mut Address,
     (live, prefers_local): (NodeSet, bool),

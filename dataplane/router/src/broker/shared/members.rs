@@ -34,7 +34,12 @@ pub(super) struct Membership {
     group: GroupId,
     slot: Slot,
     pub(super) member: Member,
+    /// Of the copies that this shard keeps for it.
     pub(super) unacknowledged_bytes: usize,
+    /// These copies are many.
+    pub(super) has_many_copies: bool,
+    /// Many messages wait in its persistent session.
+    has_long_backlog: bool,
 }
 
 /// The subscription id of a session's shared filter.
@@ -62,7 +67,7 @@ impl Shared {
     }
 
     /// Replaces a member's entry. The new one comes first, so the member is never missing.
-    pub(super) fn change_member(
+    fn change_member(
         &mut self,
         cx: &mut Context<impl Clients>,
         (index, topic): (u32, &Topic),
@@ -77,9 +82,20 @@ impl Shared {
         }
     }
 
+    /// Tells all shards if a member has become busy, or has caught up.
+    pub(super) fn update_busy(&mut self, cx: &mut Context<impl Clients>, table: &Table, index: u32) {
+        let is_busy = self.members.get(&index).is_some_and(|it| it.has_many_copies || it.has_long_backlog);
+        self.change_member(cx, (index, &table.topics[index as usize]), |member| member.is_busy = is_busy);
+    }
+
+    /// The indexes of a session's memberships.
+    fn memberships(&self, slot: Slot) -> impl Iterator<Item = u32> {
+        self.by_slot.range((slot, 0, 0)..=(slot, u64::MAX, u32::MAX)).map(|&(.., index)| index)
+    }
+
     /// Stops choosing a client whose connection ends. Its subscriptions may end turns later.
     pub(super) fn retire_members(&self, cx: &mut Context<impl Clients>, table: &Table, slot: Slot) {
-        for &(.., index) in self.by_slot.range((slot, 0, 0)..=(slot, u64::MAX, u32::MAX)) {
+        for index in self.memberships(slot) {
             let topic = &table.topics[index as usize];
             self.entry(index, topic)
                 .iter()
@@ -125,7 +141,9 @@ impl Broker {
         let index = self.add_topic(cx, realm, member.id, pattern);
         let (token, entry) =
             (self.table.topics[index as usize].route_acks.token, Entry { group, member, pattern });
-        self.shared.members.insert(index, Membership { group, slot, member, unacknowledged_bytes: 0 });
+        let (unacknowledged_bytes, has_many_copies, has_long_backlog) = Default::default();
+        let own = Membership { group, slot, member, unacknowledged_bytes, has_many_copies, has_long_backlog };
+        self.shared.members.insert(index, own);
         self.shared.by_slot.insert((slot, route_id(realm_id, RouteKind::Topic, policy, uri), index));
         enter(cx, realm, entry, token);
         if self.shared.keep_group(&mut cx.env, realm_id, &entry, text, token) {
@@ -134,6 +152,14 @@ impl Broker {
             self.awaited.insert(token, index);
         }
         Some(index)
+    }
+
+    /// Takes the inbox's report on a persistent session. A long backlog makes it busy in all its groups.
+    pub fn set_backlog(&mut self, cx: &mut Context<impl Clients>, slot: Slot, is_long: bool) {
+        for index in self.shared.memberships(slot).collect::<Vec<_>>() {
+            self.shared.members.entry(index).and_modify(|it| it.has_long_backlog = is_long);
+            self.shared.update_busy(cx, &self.table, index);
+        }
     }
 
     /// Whether a session is in a group whose pattern has this route id.

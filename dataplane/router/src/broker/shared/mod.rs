@@ -129,8 +129,13 @@ impl Shared {
         let prefers_local = cx.routes.realms[offer.realm].rules.traffic().prefer_local;
         while let Some(group) = cx.routes.realms[offer.realm].groups.get(id) {
             cx.env.budget.spend(TRY_NS);
-            let chosen =
-                choice::next(group, &mut offer.address, (cx.routes.folded.live, prefers_local), &mut cx.env);
+            // A connection that is back in a moment must not move the streams of `$oshare`.
+            let (relay, slot) = (&cx.relay, offer.slot);
+            let is_lost = |node| {
+                relay.is_unreachable(node, slot.0) || !id.is_ordered() && relay.is_reconnecting(node, slot.0)
+            };
+            let among = (cx.routes.folded.live, prefers_local);
+            let chosen = choice::next(group, &mut offer.address, among, is_lost, &mut cx.env);
             let queue = group.queue.as_deref().filter(|_| published.delivery().qos != Qos::Zero);
             // Only a member's shard can tell whether it is in a restricted audience.
             let is_for_all = || Extra::parse(published.extra).is_some_and(|extra| !extra.is_restricted());
@@ -141,6 +146,11 @@ impl Shared {
                 }
                 // A denied message would come back from the queue for ever.
                 (None, Some(name)) if !offer.address.was_denied => return deposit(name, None),
+                (Some((_, Source::Node(node))), Some(name))
+                    if is_lost(node) && !offer.address.was_denied && is_for_all() =>
+                {
+                    return deposit(name, None);
+                }
                 (None, _) => break,
                 (Some((_, place)), _) => {
                     if self.send_to_member(cx, table, &mut offer, place) {

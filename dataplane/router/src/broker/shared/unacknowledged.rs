@@ -1,7 +1,7 @@
 //! Copies of the messages that members have yet to acknowledge, for the others if a connection ends.
 //!
 //! A member with many of them is busy, which all shards learn from its route. The inbox keeps the messages of
-//! persistent sessions itself.
+//! persistent sessions itself, and [reports](Broker::set_backlog) when they are many.
 
 use crate::broker::shared::{Offer, Shared};
 use crate::broker::{Broker, Table};
@@ -73,11 +73,12 @@ impl Shared {
     /// A member is busy from half a queue of unacknowledged bytes on, until it is down to a quarter.
     fn weigh_member(&mut self, cx: &mut Context<impl Clients>, table: &Table, index: u32, change: isize) {
         let Some(membership) = self.members.get_mut(&index) else { return };
-        let (bytes, was_busy) = (&mut membership.unacknowledged_bytes, membership.member.is_busy);
+        let (bytes, was_busy) = (&mut membership.unacknowledged_bytes, membership.has_many_copies);
         *bytes = bytes.saturating_add_signed(change);
         let is_busy = *bytes > cx.env.config.slow_receiver.queue_max as usize / if was_busy { 4 } else { 2 };
         if is_busy != was_busy {
-            self.change_member(cx, (index, &table.topics[index as usize]), |member| member.is_busy = is_busy);
+            membership.has_many_copies = is_busy;
+            self.update_busy(cx, table, index);
         }
     }
 }

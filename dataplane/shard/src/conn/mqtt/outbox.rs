@@ -109,6 +109,11 @@ pub(crate) fn sent_tokens(conns: &mut Conns, slot: Slot) -> BTreeSet<u64> {
     conns.mqtt(slot).flow.busy.iter().flat_map(|busy| busy.window.tokens.values().copied()).collect()
 }
 
+/// See [`Request::Unfinished`](model::inbox::Request::Unfinished).
+pub(crate) fn unfinished_ids(conns: &mut Conns, slot: Slot) -> Vec<u16> {
+    conns.mqtt(slot).flow.busy.iter().flat_map(|busy| busy.window.unfinished()).collect()
+}
+
 /// Sends one message to one client, now or when it has room.
 pub(crate) fn send_message(
     conns: &mut Conns,

@@ -62,6 +62,11 @@ impl Window {
         (0..LIVE_IDS.into()).map(|step| id_after(start, step)).find(is_free).unwrap_or(LIVE_IDS)
     }
 
+    /// The ids of the queue's QoS 2 messages that were sent and are not complete.
+    pub fn unfinished(&self) -> impl Iterator<Item = u16> {
+        self.stored.range(..LIVE_IDS).filter(|(_, awaited)| **awaited != Kind::Puback).map(|(id, _)| *id)
+    }
+
     pub fn open_stored(&mut self, id: u16, awaited: Kind) {
         self.stored.insert(id, awaited);
     }

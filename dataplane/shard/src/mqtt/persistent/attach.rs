@@ -1,14 +1,16 @@
 //! Joins a connection to its stored session, and parts them (MQTT 5, 3.1.2.4 and 3.1.2.11.2).
 
 use crate::conn::conns::Conns;
+use crate::conn::mqtt::outbox;
 use crate::mqtt::persistent::filters::wanted_of;
 use crate::mqtt::persistent::{Restoring, guards, stored_wills};
 use crate::mqtt::{WithMqtt, client_of, connect, ending, subscribe, wills};
 use crate::service::Sessions;
 use codec::mqtt::Reason;
 use identity::Slot;
-use model::inbox::{Open, Opened, client_key};
+use model::inbox::{Open, Opened, Request, client_key};
 use router::context::Context;
+use router::env::lines::Continuation;
 
 /// Most messages that are on their way to one client.
 const WINDOW_MAX: u16 = 1_024;
@@ -62,7 +64,7 @@ pub(super) fn restore_session(sessions: &mut Sessions<impl WithMqtt>, slot: Slot
         .mqtt()
         .persistent
         .restoring
-        .insert(slot, Restoring { is_present, filters, early: Vec::new() });
+        .insert(slot, Restoring { is_present, filters, early: Vec::new(), has_long_backlog: false });
     subscribe::restore_filters(sessions, slot, wanted);
 }
 
@@ -82,5 +84,10 @@ pub(crate) fn detach_session(sessions: &mut Sessions<impl WithMqtt>, slot: Slot)
         }
         None => false,
     };
-    sessions.router.cx.env.lines.close(line, Some(expiry_s), with_will);
+    let cx = &mut sessions.router.cx;
+    if cx.env.lines.is_of_member(line) {
+        let unfinished = Request::Unfinished(outbox::unfinished_ids(&mut cx.clients, slot));
+        cx.env.lines.request(line, unfinished, Continuation::Nothing);
+    }
+    cx.env.lines.close(line, Some(expiry_s), with_will);
 }

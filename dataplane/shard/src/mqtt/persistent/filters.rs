@@ -93,6 +93,7 @@ fn filters_restored(
     if !changed.is_empty() {
         lines.request_for(slot, Request::Subscribe(changed), Continuation::Nothing);
     }
+    sessions.router.broker.set_backlog(&mut sessions.router.cx, slot, restoring.has_long_backlog);
     connect::accept(sessions, slot, restoring.is_present);
     subscribe::answer_filters(&mut sessions.router.cx, slot);
     restoring.early.into_iter().for_each(|down| persistent::take_down(sessions, down));

@@ -38,6 +38,7 @@ struct Restoring {
     filters: Vec<Filter>,
     /// Deliveries that came meanwhile, at most a window of them.
     early: Vec<Down>,
+    has_long_backlog: bool,
 }
 
 /// Closes the lines that the inbox has not opened. Opened later, such a line could take the session from a
@@ -95,6 +96,13 @@ fn take_down(sessions: &mut Sessions<impl WithMqtt>, down: Down) {
         Down::Release { connection, sequence, .. } => {
             queue::take_queued(sessions, connection, sequence, down)
         }
+        Down::Backlog { connection, is_long } => {
+            let Some(slot) = cx.env.lines.note_member(connection) else { return };
+            match sessions.frontends.mqtt().persistent.restoring.get_mut(&slot) {
+                Some(restoring) => restoring.has_long_backlog = is_long,
+                None => sessions.router.broker.set_backlog(cx, slot, is_long),
+            }
+        }
         Down::Closed { connection, reason } => line_closed(sessions, connection, reason),
         Down::Hand { ticket, realm, group: None, messages } => {
             stored_wills::publish_wills(&mut sessions.router, ticket, realm, &messages)
@@ -149,7 +157,7 @@ fn line_closed(sessions: &mut Sessions<impl WithMqtt>, line: u64, cause: Cause) 
         let mqtt = client_of(sessions, slot);
         let reason = match cause {
             Cause::TakenOver => Reason::SESSION_TAKEN_OVER,
-            Cause::Removed => Reason::ADMINISTRATIVE_ACTION,
+            Cause::Removed | Cause::Moved => Reason::ADMINISTRATIVE_ACTION,
             Cause::TooMany => Reason::QUOTA_EXCEEDED,
             // DISCONNECT has no code for an unavailable server.
             _ if mqtt.stage == Stage::Connected => Reason::SERVER_BUSY,

@@ -7,7 +7,7 @@ use model::metrics::Counter;
 use rig::Rig;
 use rig::mqtt::hello;
 use rig::mqtt::script::settle;
-use rig::mqtt::{number, numbered};
+use rig::mqtt::{number, numbered, pass};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -172,6 +172,39 @@ fn members_of_a_dead_node_are_skipped() {
     cluster.0.run();
     cluster.publish(publisher, "a", Qos::One, 1..41);
     assert_eq!([near, far].map(|member| cluster.messages(member).len()), [20, 20]);
+    cluster.end();
+}
+
+#[test]
+fn members_of_a_group_are_skipped_as_soon_as_the_connection_to_their_node_breaks() {
+    let mut cluster = Cluster::new();
+    let [near, far, _] = [1, 2, 4].map(|shard| cluster.member(shard, "$share/g/#"));
+    let ordered = [1, 2, 4].map(|shard| cluster.member(shard, "$oshare/g/b/+"));
+    let publisher = cluster.connect(0);
+    cluster.publish(publisher, "a", Qos::Zero, 0..3);
+    assert_eq!(cluster.numbers(&[near, far]).len(), 2);
+    cluster.0.kill_unnoticed(4);
+    cluster.publish(publisher, "a", Qos::One, 1..41);
+    assert_eq!([near, far].map(|member| cluster.messages(member).len()), [20, 20]);
+    let acks = (1..41).map(|id| Packet::Ack(Ack::new(Kind::Puback, id), Properties::default()));
+    assert_eq!(cluster.packets(publisher), Vec::from_iter(acks));
+
+    // Ordered streams move when the node has refused a new connection.
+    pass(&mut cluster.0, 200);
+    (0..40).for_each(|n| cluster.publish(publisher, &format!("b/{n}"), Qos::Zero, n..n + 1));
+    assert_eq!(cluster.numbers(&ordered[..2]), Vec::from_iter(0..40));
+}
+
+#[test]
+fn the_only_member_of_a_group_gets_its_messages_across_a_broken_connection() {
+    let mut cluster = Cluster::new();
+    let (member, publisher) = (cluster.member(2, "$share/g/a"), cluster.connect(0));
+    cluster.publish(publisher, "a", Qos::Zero, 0..1);
+    cluster.0.run();
+    cluster.0.cut();
+    cluster.publish(publisher, "a", Qos::Zero, 1..5);
+    pass(&mut cluster.0, 200);
+    assert_eq!(cluster.numbers(&[member]), Vec::from_iter(0..5));
     cluster.end();
 }
 
