@@ -29,6 +29,12 @@ fn run(node: &Node, arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
+fn tag(node: &Node) {
+    let text = std::fs::read_to_string(node.config_path()).unwrap();
+    std::fs::write(node.config_path(), format!("tags = [\"eu\"]\n{text}")).unwrap();
+    run(node, &["reload"]);
+}
+
 fn is_refused(address: SocketAddr) -> bool {
     TcpStream::connect(address).is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
 }
@@ -79,6 +85,8 @@ fn a_restart_refuses_nobody_and_gives_up_an_address_that_is_no_longer_configured
         restart.try_wait().unwrap()
     });
     assert!(status.success() && is_refused(old));
+    let log = node.log();
+    assert!(!log.lines().any(|line| line.contains("WARN") && line.contains("has ended")), "{log}");
     [kept, new].into_iter().for_each(|address| assert_admitted(knock(address, "after")));
 }
 
@@ -167,6 +175,8 @@ fn a_drain_pauses_for_the_load_balancer_and_then_keeps_its_rate() {
     let began = Instant::now();
     node.terminate();
     eventually("it is not ready", || (http::get(node.admin()?, "/ready").ok()?.status == 503).then_some(()));
+    // As from `pkill`. It is the data plane's first signal, so the pace stays.
+    node.data_pid().into_iter().for_each(|pid| signal(pid, libc::SIGTERM));
     let late = Client::try_connect(address, hello(V5, "late"));
     assert!(late.is_ok() || began.elapsed() >= Duration::from_secs(3), "it serves during the pause");
     drop(late);
@@ -176,6 +186,15 @@ fn a_drain_pauses_for_the_load_balancer_and_then_keeps_its_rate() {
     }
     assert!(began.elapsed() >= Duration::from_millis(3_900), "21 clients take a second");
     assert!(node.wait().success() && !node.log().contains("still holds"));
+}
+
+#[test]
+fn a_second_signal_ends_a_drain() {
+    let mut node = Node::with(Setup::tables("[drain]\npause = \"1h\""));
+    node.terminate();
+    eventually("the data plane drains", || (node.status()["data_plane"]["draining"] == true).then_some(()));
+    node.terminate();
+    assert!(node.wait().success() && node.log().contains("cut short"));
 }
 
 #[test]
@@ -199,10 +218,21 @@ fn a_rebalance_evens_out_the_nodes() {
     let mut clients =
         Vec::from_iter((0..20).map(|id| (0, Client::connect(addresses[0], V5, &id.to_string()))));
     let node = &cluster.nodes[1];
-    eventually("both nodes answer", || {
-        let output = node.command(&["cluster", "rebalance", "--dry-run"]).output().unwrap();
-        output.stdout.ends_with(b"sessions to move: 10\n").then_some(())
-    });
+    let await_plan = |end: &str| {
+        eventually(end, || {
+            let output = node.command(&["cluster", "rebalance", "--dry-run"]).output().unwrap();
+            let text = String::from_utf8(output.stdout).unwrap();
+            text.ends_with(end).then_some(text)
+        })
+    };
+    await_plan("sessions to move: 10\n");
+    // The empty node may be reserved for a bound realm, so nobody is sent away for its sake.
+    tag(node);
+    run(node, &["realm", "add", "com.example.bound", "--node-tag", "eu"]);
+    let plan = await_plan(" 0\nsessions to move: 0\n");
+    assert!(plan.contains(" 20\nsessions to move: 0\nnodes with tags eu:\n"), "{plan}");
+    tag(&cluster.nodes[0]);
+    assert!(await_plan("sessions to move: 10\n").contains("nodes with tags eu:\n"));
     let mut command = node.command(&["cluster", "rebalance"]).stdout(Stdio::null()).spawn().unwrap();
     let status = testkit::eventually_within(Duration::from_secs(90), "the command ends", || {
         for (id, (at, client)) in clients.iter_mut().enumerate() {

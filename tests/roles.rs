@@ -6,7 +6,7 @@ use model::process::status;
 use model::roles::Roles;
 use serde_json::{Value, json};
 use testkit::cluster::{Cluster, get};
-use testkit::{Client, Node, Wire, eventually, mqtt};
+use testkit::{Client, Node, Wire, eventually, http, mqtt};
 
 /// Adds a node of one shard.
 fn add(cluster: &mut Cluster, roles: &[&str], tags: &[&str]) {
@@ -51,7 +51,11 @@ fn two_nodes_meet_through_a_seed_that_has_no_data_plane() {
     assert_eq!((seed.data_pid(), seed.metric("signalbox_role")), (None, 0.0));
     eventually("the seed prints its banner", || seed.log().contains("roles     seed").then_some(()));
 
-    succeeds(seed, &["realm", "add", "com.example"]);
+    let put = http::request(seed.admin().expect("its address"), "PUT", "/realms/com.example", "");
+    let put = put.expect("an answer").body;
+    assert!(put.contains("\"in_force\":true"), "{put}");
+    assert!(succeeds(seed, &["webhook", "list"]).contains("lacks the role \"bridge\""));
+    assert!(!succeeds(first, &["webhook", "list"]).contains("lacks"));
     let [mut subscriber, mut publisher] = [&*first, &*second].map(|node| {
         eventually("the seed's realm can be joined", || {
             let mut client = Client::connect(node, Wire::PLAIN);
@@ -85,6 +89,12 @@ fn two_nodes_meet_through_a_seed_that_has_no_data_plane() {
     );
     await_listed(first, &id, "tags", &json!(["new"]));
 
+    let text = std::fs::read_to_string(second.config_path()).expect("the file");
+    let changed = text.replace("[\"clients\"]", "[\"clients\", \"voter\"]");
+    std::fs::write(second.config_path(), changed).expect("the file");
+    let reloaded = succeeds(second, &["reload"]);
+    assert!(reloaded.matches("roles:").count() == 1 && reloaded.contains("the whole node"), "{reloaded}");
+
     succeeds(seed, &["cluster", "leave"]);
     await_listed(first, &id, "state", &json!("left"));
     seed.terminate();
@@ -95,7 +105,7 @@ fn two_nodes_meet_through_a_seed_that_has_no_data_plane() {
 fn a_node_for_clients_keeps_its_sessions_on_a_node_for_storage() {
     let mut cluster = Cluster::with_room(3, 2, "[partitions]\ncount = 1");
     add(&mut cluster, &["storage"], &[]);
-    add(&mut cluster, &["clients"], &[]);
+    add(&mut cluster, &["clients"], &["eu"]);
     add(&mut cluster, &["bridge"], &[]);
     cluster.await_members();
     let [storage, front, bridge] = &cluster.nodes[..] else { unreachable!("three were added") };
@@ -123,4 +133,23 @@ fn a_node_for_clients_keeps_its_sessions_on_a_node_for_storage() {
         (code == Some(0) && text.contains(&id(front))).then_some(text)
     });
     assert!(!plan.contains(&id(bridge)), "{plan}");
+    let added = succeeds(front, &["realm", "add", "com.example", "--node-tag", "eu"]);
+    assert!(added.contains("no live node with the role \"storage\" has the tag eu"), "{added}");
+
+    // Without storage it stays ready, but does not become so.
+    let [storage, front, _] = &mut cluster.nodes[..] else { unreachable!("three were added") };
+    storage.terminate();
+    storage.wait();
+    eventually("it warns", || {
+        front.status()["warnings"].to_string().contains("no_storage_node").then_some(())
+    });
+    assert_eq!(front.status()["ready"], true);
+    front.kill_control();
+    front.spawn_control();
+    eventually("it waits for storage", || {
+        let answer = http::get(front.admin()?, "/ready").ok()?;
+        (answer.status == 503 && answer.body.contains("the role \"storage\"")).then_some(())
+    });
+    storage.start_control();
+    front.wait_ready();
 }

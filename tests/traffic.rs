@@ -6,9 +6,11 @@ use testkit::{Client, Node, Wire, eventually};
 
 const REALM: &str = "com.example.near";
 
-fn run(node: &Node, arguments: &[&str]) {
+/// All output of a command that succeeds.
+fn run(node: &Node, arguments: &[&str]) -> String {
     let output = node.command(arguments).output().expect("the command runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 
 /// A session, or the error of ABORT.
@@ -31,7 +33,8 @@ fn calls_stay_in_their_domain_and_clients_follow_the_tag_of_their_realm() {
     }
     cluster.await_members();
     let [here, near, far] = &cluster.nodes[..] else { panic!("three nodes") };
-    run(here, &["realm", "add", REALM, "--prefer-local"]);
+    assert!(!run(here, &["realm", "add", REALM, "--prefer-local"]).contains("warning"));
+    assert!(run(here, &["realm", "list"]).contains("SESSIONS  PREFER LOCAL\n"));
     let [mut caller, mut near_callee, mut far_callee] =
         [here, near, far].map(|node| eventually("the realm is there", || join(node).ok()));
     for callee in [&mut far_callee, &mut near_callee] {
@@ -53,7 +56,15 @@ fn calls_stay_in_their_domain_and_clients_follow_the_tag_of_their_realm() {
         std::fs::write(near.config_path(), text).expect("the configuration");
         run(near, &["reload"]);
     };
-    run(here, &["realm", "add", REALM, "--node-tag", "eu"]);
+    let added = run(here, &["realm", "add", REALM, "--node-tag", "eu"]);
+    assert!(
+        added.contains("defaults: prefer_local (was true)\n") && added.contains("admits no client"),
+        "{added}"
+    );
+    assert!(run(here, &["realm", "list"]).contains("  eu\n"));
+    assert!(run(here, &["realm", "show", REALM]).contains("node_tag             eu\n"));
+    let is_warned = || run(here, &["status"]).contains("has the tag eu");
+    assert!(is_warned());
     assert_eq!(get(here, &format!("/realms/{REALM}"))["node_tag"], "eu");
     for (node, mut client) in [(here, caller), (near, near_callee), (far, far_callee)] {
         client.end();
@@ -61,11 +72,11 @@ fn calls_stay_in_their_domain_and_clients_follow_the_tag_of_their_realm() {
     }
     reload(&format!("tags = [\"eu\"]\n{untagged}"));
     let mut client = eventually("the node has the tag", || join(near).ok());
-    let table = eventually("all nodes report their sessions", || {
+    eventually("the warning ends", || (!is_warned()).then_some(()));
+    eventually("the bound session counts, in a pool of its node alone", || {
         let output = here.command(&["cluster", "rebalance", "--dry-run"]).output().expect("the command runs");
-        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+        output.stdout.ends_with(b" 1\nsessions to move: 0\n").then_some(())
     });
-    assert!(table.lines().skip(1).all(|line| line.ends_with(" 0")), "bound sessions do not count: {table}");
     reload(&untagged);
     client.end();
     near.await_metric("signalbox_sessions_killed_total", |count| count == 2.0);

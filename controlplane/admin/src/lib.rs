@@ -20,6 +20,7 @@ mod consensus;
 mod console;
 mod coordination;
 mod cores;
+mod coverage;
 mod endpoints;
 pub mod files;
 mod fingerprints;

@@ -3,7 +3,7 @@
 use crate::answer::Failure;
 use crate::node::Node;
 use crate::reply::{Stopping, hex};
-use crate::{changes, console, cores, metrics, realms};
+use crate::{changes, console, cores, coverage, metrics, realms};
 use axum::http::header::{CONTENT_TYPE, VARY};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -56,6 +56,7 @@ pub async fn status(node: &Node) -> Result<Status, Stopping> {
 fn render(view: &View<'_>, Node { store, facts, reload, .. }: &Node) -> Status {
     let (node, registry, publisher) = (view.node, view.node.registry(), view.node.publisher());
     let (counts, warnings) = (publisher.counts(), reload.warnings().into_iter());
+    let warnings = warnings.chain(coverage::warnings(view));
     let warnings = warnings.map(|it| Warning { code: it.code.into(), subject: it.subject, text: it.text });
     Status {
         version: env!("CARGO_PKG_VERSION").to_owned(),

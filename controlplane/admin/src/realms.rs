@@ -5,6 +5,7 @@
 
 use crate::access::{is_named, needs_token};
 use crate::answer::{Failure, fail};
+use crate::coverage;
 use crate::reply::Stopping;
 use crate::request::read_body;
 use crate::rules::{rule_keys, take_rules};
@@ -18,12 +19,13 @@ use model::security::json;
 use model::security::order::{ADMIN_REALM, Asker};
 use procedures::Page;
 use procedures::table::RemoveRealm;
-use procedures::types::{self, Degree, Realm, RealmChange, RealmOptions, Realms, UriRule};
-use serde_json::{Map, Value};
+use procedures::types::{self, Degree, Realm, RealmChange, RealmOptions, RealmSettings, Realms, UriRule};
+use serde_json::{Map, Value, json};
 use std::time::Duration;
 use store::catalog::{Entry, RealmError};
 use store::db::StoreError;
 use tokio::time::timeout;
+use tracing::warn;
 
 pub async fn list(handle: &Handle, asker: Asker, page: Page) -> Result<Realms, Stopping> {
     let realms = handle.view(move |view| {
@@ -61,7 +63,34 @@ pub async fn put(handle: &Handle, asker: &Asker, name: String, body: Body) -> Re
     let config = read(&name, if bytes.is_empty() { b"{}" } else { &bytes });
     let mut config = config.map_err(|error| fail(StatusCode::BAD_REQUEST, format!("the body: {error}")))?;
     History::check_all(&mut config.histories).map_err(|error| fail(StatusCode::BAD_REQUEST, error))?;
-    in_force(name, handle.realm_put(config).await).await
+    let new = config.clone();
+    let warnings = handle.view(move |view| warnings(view, &new)).await.ok_or(Stopping)?;
+    let change = in_force(name, handle.realm_put(config).await).await?;
+    for text in &warnings {
+        warn!(realm = change.name, "{text}");
+    }
+    Ok(RealmChange { warnings: Some(warnings).filter(|all| !all.is_empty()), ..change })
+}
+
+/// Effects of a put that its sender may not expect.
+fn warnings(view: &View<'_>, new: &RealmConfig) -> Vec<String> {
+    let reset = view.node.catalog().get(&new.name).and_then(|old| reset_settings(&old.config, new));
+    let gap = coverage::of_realm(view, &new.name, new.node_tag());
+    reset.into_iter().chain(gap.map(|warning| warning.text)).collect()
+}
+
+/// Names the settings that go back to their defaults, if there are any.
+fn reset_settings(old: &RealmConfig, new: &RealmConfig) -> Option<String> {
+    let default = RealmConfig::named(&new.name);
+    let [old, new, default] = [old, new, &default].map(|realm| json!(RealmSettings::from(realm)));
+    let is_reset = |key: &str| old[key] != default[key] && new[key] == default[key];
+    let reset = old.as_object()?.iter().filter(|(key, _)| is_reset(key)).map(|(key, value)| match value {
+        Value::Array(_) => key.clone(),
+        _ => format!("{key} (was {value})"),
+    });
+    let list = reset.collect::<Vec<_>>().join(", ");
+    (!list.is_empty())
+        .then(|| format!("the realm existed, and these settings are back at their defaults: {list}"))
 }
 
 pub async fn remove(handle: &Handle, asker: &Asker, it: RemoveRealm) -> Result<RealmChange, Failure> {
@@ -131,8 +160,10 @@ fn check_keys(left: &Map<String, Value>) -> Result<(), String> {
 /// Waits until all shards use the change, for a while.
 async fn in_force(name: String, change: Option<Result<Change, ChangeError>>) -> Result<RealmChange, Failure> {
     let change = change.ok_or(Stopping)?.map_err(|error| fail(status_of(&error), error))?;
+    // A node that needs no data plane has nothing to wait for.
+    let has_no_shards = change.taken.is_none() && !change.needs_data_plane;
     let note = match change.taken {
-        None if !change.needs_data_plane => Some("stored, and sent to the nodes that have a data plane"),
+        None if has_no_shards => Some("stored, and sent to the nodes that have a data plane"),
         None => Some("stored; no data plane is linked, the next one will use it"),
         Some(taken) => match timeout(TAKEN_MAX, taken).await {
             Ok(Ok(())) => None,
@@ -140,7 +171,8 @@ async fn in_force(name: String, change: Option<Result<Change, ChangeError>>) -> 
             Err(_) => Some("stored; the data plane has not confirmed it yet"),
         },
     };
-    Ok(RealmChange { name, stored: true, in_force: note.is_none(), note: note.map(str::to_owned) })
+    let in_force = note.is_none() || has_no_shards;
+    Ok(RealmChange { name, stored: true, in_force, note: note.map(str::to_owned), warnings: None })
 }
 
 fn status_of(error: &ChangeError) -> StatusCode {

@@ -1,8 +1,12 @@
 //! `cluster.rebalance`: one step of moving clients from full nodes to others.
 //!
 //! A node can only disconnect a client. Its load balancer, or the client itself, picks the next node.
+//!
+//! A step evens out one *pool*: the nodes that have the same of those tags that realms are bound to. They
+//! serve the same realms, so each of them can take any client of another.
 
-use crate::reply::{hex, invalid};
+use crate::coverage::bound_tags;
+use crate::reply::{Stopping, hex, invalid};
 use crate::sessions::{all_rows, ask_router};
 use base::uri::wamp;
 use drivers::io::driver::{Handle, View};
@@ -11,6 +15,7 @@ use procedures::table::ClusterRebalance;
 use procedures::types::{NodeSessions, Rebalancing};
 use serde::Deserialize;
 use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a step takes.
 const STEP_MS: u64 = 2_000;
@@ -33,28 +38,39 @@ pub async fn step(handle: &Handle, asked: ClusterRebalance) -> Result<Rebalancin
         let text = "a node has not answered, or is of release 0.1.0; see `signalbox cluster members`";
         return Err(Reply::failed(wamp::UNAVAILABLE, text));
     }
-    let closed = handle.view(without_listeners).await.unwrap_or_default();
-    let serving = rows.into_iter().filter(|(epoch, row)| !row.draining && !closed.contains(epoch));
-    let nodes =
-        serving.map(|(data_epoch, row)| NodeSessions { data_epoch, sessions: row.holders, leaving: 0 });
-    let step = plan(nodes.collect(), asked.keep, rate * STEP_MS / 1_000);
+    let (mut known, wanted) = (handle.view(pools).await.ok_or(Stopping)?, asked.pool.unwrap_or_default());
+    let (mut nodes, mut pools) = (Vec::new(), BTreeSet::new());
+    for (data_epoch, row) in rows.into_iter().filter(|(_, row)| !row.draining) {
+        let Some(pool) = known.remove(&data_epoch).unwrap_or(Some(String::new())) else { continue };
+        if pool == wanted {
+            nodes.push(NodeSessions { data_epoch, sessions: row.holders, leaving: 0 });
+        }
+        if !pool.is_empty() {
+            pools.insert(pool);
+        }
+    }
+    let step = plan(nodes, asked.keep, rate * STEP_MS / 1_000);
     for node in step.nodes.iter().filter(|node| node.leaving > 0) {
         let first = uuid::Uuid::new_v4().as_bytes()[0];
         let (search, after) = (&node.data_epoch, first.to_string());
         let order = json!({"search": search, "count": node.leaving, "within_ms": STEP_MS, "after": after});
         ask_router(handle, ADMIN_REALM, "survey.shed".to_owned(), json!([]), order).await?;
     }
-    Ok(step)
+    Ok(Rebalancing { pools: pools.into_iter().collect(), ..step })
 }
 
-/// The epochs of the data planes whose nodes lack the role "clients".
-fn without_listeners(view: &View<'_>) -> Vec<String> {
-    let own = (view.node.roles(), view.node.data_plane().map(|data| data.epoch.0));
+/// The pool of each data plane, by its epoch: tags with commas between them. None: its node has no listeners.
+fn pools(view: &View<'_>) -> BTreeMap<String, Option<String>> {
+    let bound = bound_tags(view);
+    let own = (view.profiles.own().clone(), view.node.data_plane().map(|data| data.epoch.0));
     let members = view.cluster().members.into_iter();
-    let others = members
-        .map(|it| (view.profiles.of(&it.member.identity).roles, it.data_plane.map(|(epoch, _)| epoch)));
-    let closed = others.chain([own]).filter(|(roles, _)| !roles.serves_clients());
-    closed.filter_map(|(_, epoch)| epoch.map(hex)).collect()
+    let others =
+        members.map(|it| (view.profiles.of(&it.member.identity), it.data_plane.map(|(epoch, _)| epoch)));
+    let pools = others.chain([own]).filter_map(|(profile, epoch)| {
+        let tags: Vec<_> = profile.tags.iter().filter(|tag| bound.contains_key(tag)).collect();
+        Some((hex(epoch?), profile.roles.serves_clients().then(|| tags.join(","))))
+    });
+    pools.collect()
 }
 
 /// Divides `count_max` departures among the nodes, by how far each is above `keep` and the mean.
@@ -70,7 +86,7 @@ fn plan(mut nodes: Vec<NodeSessions>, keep: Option<u64>, count_max: u64) -> Reba
         node.leaving = (left * (node.sessions - keep)).div_ceil(excess);
         (left, excess) = (left - node.leaving, excess - (node.sessions - keep));
     }
-    Rebalancing { even: is_even, keep, step_ms: STEP_MS, nodes }
+    Rebalancing { even: is_even, keep, step_ms: STEP_MS, nodes, pools: Vec::new() }
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ use base::ids::{BootEpoch, RealmId, ShardId, ShardSet};
 use cluster::routes::claims::About;
 use cluster::routes::marks::{MarkChange, Marks};
 use cluster::routes::registry::LocalChange;
+use cluster::swim::Member;
 use cluster::{Coordinator, Notice, Output as FromCluster};
 use model::config::RealmConfig;
 use model::security::order::{ADMIN_REALM, Order};
@@ -52,6 +53,9 @@ pub struct ControlPlane {
     security: Security,
     /// The security files are not loaded yet, so the data plane gets neither rules nor a snapshot.
     awaits_files: bool,
+    /// The node serves clients, stores nothing, and has not met a node that does. Losing those nodes later
+    /// leaves it ready: all such nodes would leave their load balancer together.
+    awaits_storage: bool,
     /// When rules and users are sent next.
     security_at: Option<Instant>,
     /// The last change of realms that the data plane has.
@@ -96,6 +100,7 @@ struct DataPlaneState {
 impl ControlPlane {
     pub fn new(node: LocalNode, cluster: Coordinator, relay: RelayAddress) -> Self {
         let mut plane = Self {
+            awaits_storage: node.roles().serves_clients() && !node.roles().stores(),
             node,
             security: Security::default(),
             awaits_files: false,
@@ -157,6 +162,14 @@ impl ControlPlane {
     /// For changes that need not be announced to other nodes.
     pub fn node_mut(&mut self) -> &mut LocalNode {
         &mut self.node
+    }
+
+    /// Takes the current list of other nodes.
+    pub fn members(&mut self, now: Instant, members: &[Member]) {
+        self.cluster.members(now, members);
+        self.node.follow_domain(members);
+        let stores = |member: &Member| member.state.is_alive() && member.identity.about.roles.stores();
+        self.awaits_storage = self.awaits_storage && !members.iter().any(stores);
     }
 
     // Realms.
@@ -358,7 +371,8 @@ impl ControlPlane {
         if self.awaits_files {
             return Err(NotReady::Files);
         }
-        Ok(self.node.ready()?)
+        self.node.ready()?;
+        if self.awaits_storage { Err(NotReady::NoStorage) } else { Ok(()) }
     }
 
     /// Forwards changes of the data plane and its routes to the cluster.

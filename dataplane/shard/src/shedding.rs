@@ -67,10 +67,7 @@ impl Shedding {
                 Some((&id, &slot)) if progress.order.count > 0 => {
                     progress.after = id;
                     let is_needed = router.dealer.has_registrations(slot) || router.cx.coordination.knows(id);
-                    // A rebalance does not know which nodes serve a bound realm.
-                    let realm = router.cx.clients.session(slot).realm;
-                    let stays = !self.is_stop && router.cx.routes.realms[realm].is_bound();
-                    if !stays && can_move(&router.cx.clients, slot) && (progress.is_last_pass || !is_needed) {
+                    if can_move(&router.cx.clients, slot) && (progress.is_last_pass || !is_needed) {
                         progress.order.count -= 1;
                         // A shard that has stood still does not catch up.
                         let due = progress.due.max(now.checked_sub(TICK).unwrap_or(now));

@@ -82,7 +82,10 @@ pub fn realm_load(config: &Config, files: &[PathBuf]) -> Output {
 /// `signalbox realm list`
 pub fn realm_list(config: &Config, json: bool) -> Output {
     let realms = &send(config, ListRealms::default().request())?["realms"];
-    Ok(if json { format!("{realms:#}\n") } else { table(REALMS, realms) })
+    let is_set = |key: &str| realms.as_array().is_some_and(|all| all.iter().any(|it| !it[key].is_null()));
+    let columns: Vec<_> =
+        REALMS.iter().chain(TRAFFIC.iter().filter(|(_, key)| is_set(key))).copied().collect();
+    Ok(if json { format!("{realms:#}\n") } else { table(&columns, realms) })
 }
 
 /// `signalbox realm remove`
@@ -110,7 +113,8 @@ pub fn write_out(text: &str) -> Result<bool, OperatorError> {
     }
 }
 
-fn changed(done: &str, RealmChange { name, note, .. }: RealmChange) -> String {
+fn changed(done: &str, RealmChange { name, note, warnings, .. }: RealmChange) -> String {
+    warnings.iter().flatten().for_each(|text| crate::print_message(&format!("warning: {text}")));
     match note {
         None => format!("realm {name} {done}; in force on all shards\n"),
         Some(note) => format!("realm {name} {done}: {note}\n"),
@@ -361,6 +365,8 @@ const REALMS: &[(&str, &str)] = &[
     ("ORIGIN", "origin"),
     ("SESSIONS", "sessions"),
 ];
+/// Shown only if a realm has them.
+const TRAFFIC: &[(&str, &str)] = &[("NODE TAG", "node_tag"), ("PREFER LOCAL", "prefer_local")];
 /// The realm of the default configuration.
 pub const DEFAULT_REALM: &str = "realm1";
 /// The environment variable with a token for commands.

@@ -128,7 +128,8 @@ impl Node {
         self.wait_ready();
     }
 
-    fn spawn_control(&mut self) {
+    /// Starts `signalbox run`.
+    pub fn spawn_control(&mut self) {
         assert!(self.control.is_none(), "the control plane runs already");
         // The old process's address must not be taken for the new one's.
         let _ = std::fs::remove_file(self.data_dir().join("admin.address"));

@@ -199,16 +199,12 @@ fn cluster(config: &Config, source: &Source<'_>) {
     relay(config, source);
 }
 
-/// TLS of the relay has all its files, and idle connections outlast their requests.
+/// TLS of the relay has all its files.
 fn relay(config: &Config, source: &Source<'_>) {
     let (relay, files) = (&config.relay, config.relay.tls_files());
     for (name, _) in files.iter().filter(|(_, path)| relay.tls && path.as_os_str().is_empty()) {
         let section = source.section(Relay::TABLE);
         section.refuse_beside(name, &[], "nothing", "with relay.tls: the path of a PEM file");
-    }
-    if !relay.idle_timeout.is_zero() && relay.idle_timeout < Relay::IDLE_TIMEOUT_MIN {
-        let allowed = format!("0s, or at least {}", Time(Relay::IDLE_TIMEOUT_MIN));
-        source.section(Relay::TABLE).refuse("idle_timeout", Time(relay.idle_timeout).to_string(), allowed);
     }
 }
 
@@ -338,7 +334,7 @@ mod tests {
         let all = refused(&group("address = \"0.0.0.0:18083\"\nadvertise = \"10.0.0.1:18083\""));
         assert!(all.contains("another port than its port"), "{all}");
         let idle = refused(&format!("{keys}[relay]\nidle_timeout = \"5s\""));
-        assert!(idle.contains("relay.idle_timeout: found 5s, allowed: 0s, or at least 30s"), "{idle}");
+        assert!(idle.contains("relay.idle_timeout: found \"5s\", allowed: 0s, or 30s to 1d"), "{idle}");
         let tls = refused(&format!("{keys}[relay]\ntls = true\ntls_key = \"k\""));
         assert!(tls.starts_with("test.toml:5: relay.tls_certificate: found nothing, "), "{tls}");
         assert_eq!(

@@ -178,12 +178,12 @@ table! {
         /// One TCP connection can carry all that a shard routes. More help on networks that limit the rate of
         /// each connection. A session always uses the same one, so its messages stay in order.
         connections: u32 = 1, Integer(1, 16), Data;
-        /// A connection that has carried nothing for this long is closed; at least `"30s"`. `"0s"`: every
-        /// shard connects to every node at once and stays connected.
+        /// A connection that has carried nothing for this long is closed. `"0s"`: every shard connects to
+        /// every node at once and stays connected.
         ///
         /// One connection to each other node is always open. The others are opened by their first message,
         /// which waits for the handshake.
-        idle_timeout: Duration = "1m", Time(ms(0), DAY), Data;
+        idle_timeout: Duration = "1m", Kind::TimeOrZero(Relay::IDLE_TIMEOUT_MIN, DAY), Data;
         /// Bytes that each shard may queue for one other node. Beyond that, new events for that node are
         /// dropped and calls to it fail.
         ///
@@ -215,7 +215,7 @@ table! {
 
 impl Relay {
     /// No request waits longer for its answer, except calls, which keep their connection open.
-    pub(crate) const IDLE_TIMEOUT_MIN: Duration = Duration::from_secs(30);
+    const IDLE_TIMEOUT_MIN: Duration = Duration::from_secs(30);
 
     /// The keys that name TLS files, with their values.
     pub(crate) fn tls_files(&self) -> [(&'static str, &PathBuf); 3] {

@@ -15,6 +15,8 @@ pub enum Kind {
     Size(u64, u64),
     /// A string with a unit.
     Time(Duration, Duration),
+    /// The same, or `"0s"`, which turns something off.
+    TimeOrZero(Duration, Duration),
     Choice(&'static [&'static str]),
     /// A string that the function accepts, and what it accepts in words.
     Text(&'static str, fn(&str) -> bool),
@@ -34,6 +36,7 @@ impl Kind {
             Self::Power(min, max) => Some(format!("a power of two from {min} to {max}")),
             Self::Size(min, max) => Some(format!("{} to {}", Bytes(min), Bytes(max))),
             Self::Time(min, max) => Some(format!("{} to {}", units::Time(min), units::Time(max))),
+            Self::TimeOrZero(min, max) => Some(format!("0s, or {}", Self::Time(min, max).range()?)),
             _ => None,
         }
     }
@@ -46,7 +49,7 @@ impl fmt::Display for Kind {
         match self {
             Self::Boolean => f.write_str("true or false"),
             Self::Integer(..) => write!(f, "an integer from {range}"),
-            Self::Power(..) => f.write_str(&range),
+            Self::Power(..) | Self::TimeOrZero(..) => f.write_str(&range),
             Self::Size(..) => write!(f, "a size from {range}, such as \"64KiB\""),
             Self::Time(..) => write!(f, "a time from {range}, such as \"10s\""),
             Self::Choice(names) => {

@@ -57,7 +57,11 @@ impl Value for u64 {
 impl Value for Duration {
     fn read(value: &DeValue<'_>, kind: &Kind) -> Option<Self> {
         let time = time(value.as_str()?)?;
-        matches!(kind, Kind::Time(min, max) if (min..=max).contains(&&time)).then_some(time)
+        match *kind {
+            Kind::TimeOrZero(..) if time.is_zero() => Some(time),
+            Kind::Time(min, max) | Kind::TimeOrZero(min, max) => (min..=max).contains(&time).then_some(time),
+            _ => None,
+        }
     }
 
     fn show(&self, _: &Kind) -> String {

@@ -1,10 +1,10 @@
 //! The members of the cluster as `/cluster` has them, each with its load.
 
-use crate::cluster;
 use crate::console::troubles;
 use crate::node::Node;
 use crate::reply::hex;
 use crate::sessions::all_rows;
+use crate::{cluster, coverage};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -48,9 +48,9 @@ impl Nodes {
         let own = this.handle.view(|view| {
             let epoch = view.node.data_plane().map(|data| hex(data.epoch.0));
             let not_ready = view.control_plane.ready().err().map(|reason| reason.to_string());
-            (epoch, not_ready, view.profiles.own().tags.clone())
+            (epoch, not_ready, view.profiles.own().tags.clone(), coverage::warnings(view))
         });
-        let (epoch, not_ready, tags) = own.await?;
+        let (epoch, not_ready, tags, gaps) = own.await?;
         let mut nodes = json!(cluster.nodes);
         if !cluster.configured {
             nodes = json!([{
@@ -67,7 +67,7 @@ impl Nodes {
         for node in nodes.as_array_mut().into_iter().flatten() {
             node["load"] = json!(node["data_epoch"].as_str().and_then(|epoch| loads.get(epoch)));
         }
-        let (core, warnings) = (cluster.consensus, this.reload.warnings());
+        let (core, warnings) = (cluster.consensus, [this.reload.warnings(), gaps].concat());
         Some(json!({
             "nodes": nodes,
             "not_ready": not_ready,

@@ -39,6 +39,8 @@ pub enum NotReady {
     Refetching,
     #[error("loading the security files")]
     Files,
+    #[error("no node with the role \"storage\" has been found yet; start one, or check cluster.seeds")]
+    NoStorage,
     #[error(transparent)]
     Node(#[from] Unready),
 }

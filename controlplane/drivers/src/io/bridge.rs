@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use tokio::time::{sleep_until, timeout};
-use tracing::{error, warn};
+use tracing::{error, info, warn};
 
 pub struct BridgeSupervisor {
     command: Command,
@@ -69,6 +69,7 @@ impl BridgeSupervisor {
         loop {
             let started = Instant::now();
             match async { self.child.insert(self.command.spawn()?).wait().await }.await {
+                Ok(status) if status.success() => info!("the bridge has ended"),
                 Ok(status) => warn!(%status, "the bridge has ended"),
                 Err(error) => error!(%error, "cannot start the bridge"),
             }

@@ -148,6 +148,7 @@ impl Supervisor {
                     let code = status.as_ref().ok().and_then(|status| status.code());
                     let end = End { ran: started.elapsed(), status: code };
                     match status {
+                        Ok(status) if status.success() => info!(ran = ?end.ran, "the data plane has ended"),
                         Ok(status) => warn!(%status, ran = ?end.ran, "the data plane has ended"),
                         Err(error) => error!(%error, "cannot wait for the data plane"),
                     }
@@ -164,10 +165,15 @@ impl Supervisor {
         }
     }
 
-    /// SIGTERM drains it; SIGKILL follows after a time limit.
+    /// Drains it; SIGKILL follows after a time limit.
+    ///
+    /// The order goes over the uplink if there is one. Whoever signalled us may have signalled the child too,
+    /// and a second signal would end its drain.
     async fn drain_child(&mut self, mut child: Child) {
         self.listeners.release();
-        if let Some(pid) = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed())) {
+        let is_linked = self.uplink.borrow().pid == child.id();
+        let is_told = is_linked && self.handle.drain().await == Some(true);
+        if !is_told && let Some(pid) = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed())) {
             signal(pid, Signal::TERM);
         }
         let drain_max = *self.command.drain_max.borrow();

@@ -421,8 +421,7 @@ impl Driver {
             ClusterEvent::Members(members) if members.left => cluster.members(now, &[]),
             ClusterEvent::Members(members) => {
                 cluster.set_refused(members.is_refused);
-                cluster.members(now, &members.members);
-                self.control_plane.node_mut().follow_domain(&members.members);
+                self.control_plane.members(now, &members.members);
             }
             ClusterEvent::Peer(LinkEvent::Up { node, .. }) => cluster.peer_up(now, node),
             ClusterEvent::Peer(LinkEvent::Down { node, .. }) => cluster.peer_down(now, node),

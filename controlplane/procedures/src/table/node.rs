@@ -54,6 +54,7 @@ procedures! {
     ClusterRebalance() {
         rate: Option<u64> = "Sessions to end each second: 100 by default; 0 only counts them",
         keep: Option<u64> = "No node is left with fewer sessions; pass `keep` of the first step",
+        pool: Option<String> = "One of `pools`; by default the nodes without a tag that a realm is bound to",
     } -> Rebalancing = procedure("cluster.rebalance", Operator(First(0)))
         .route(Cluster, "POST /cluster/rebalance", "Move clients from full nodes, for one step");
     ConsensusTransfer() { node: Option<String> as Option<String> } -> Consensus

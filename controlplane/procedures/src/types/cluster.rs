@@ -182,7 +182,10 @@ json_types! {
         keep: u64,
         /// How long this step takes.
         step_ms: u64,
+        /// The nodes of the pool.
         nodes: Vec<NodeSessions>,
+        /// All pools of tagged nodes. A pool is named by those tags of its nodes that realms are bound to.
+        pools: Vec<String>,
     }
     struct NodeSessions {
         /// Names the node, as in `/cluster`.

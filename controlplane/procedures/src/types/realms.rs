@@ -63,7 +63,14 @@ json_types! {
         payload_max?: u32,
     }
     #[derive(Deserialize)]
-    struct RealmChange: Component { name: String, stored: bool, in_force: bool, note: Option<String> }
+    struct RealmChange: Component {
+        name: String,
+        stored: bool,
+        in_force: bool,
+        note: Option<String>,
+        /// Settings that a put has reset, and a `node_tag` that nodes lack.
+        warnings?: Vec<String>,
+    }
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]

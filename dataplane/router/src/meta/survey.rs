@@ -210,8 +210,7 @@ impl<'a> Survey<'a> {
     /// The rows of a node's shards add up. They count only the sessions that a rebalance can move.
     pub fn node(self, router: &Router<impl SessionTable>) -> Part {
         let (mut part, cx) = (Part::default(), &router.cx);
-        let free = cx.routes.realms.iter().filter(|realm| !realm.is_bound());
-        let movable: u32 = free.map(|realm| realm.movable).sum();
+        let movable: u32 = cx.routes.realms.iter().map(|realm| realm.movable).sum();
         let row = [
             ("holders", OwnedValue::from(movable)),
             ("draining", (cx.env.draining || cx.env.is_stopping).into()),

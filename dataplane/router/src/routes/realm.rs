@@ -89,9 +89,4 @@ impl Realm {
             movable: 0,
         }
     }
-
-    /// Whether only nodes with a certain tag serve its clients.
-    pub fn is_bound(&self) -> bool {
-        !self.rules.traffic().node_tag.is_empty()
-    }
 }

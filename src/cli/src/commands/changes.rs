@@ -84,8 +84,13 @@ fn not_in_force(pending: &NeedsRestart) -> String {
 
 /// Configured values that are not in use, with the command that applies them.
 pub(super) fn needs_restart(pending: &NeedsRestart) -> impl Iterator<Item = String> {
-    let data = pending.data_plane.iter().map(|it| format!("{} (signalbox restart data)", row(it)));
-    data.chain(pending.control_plane.iter().map(|it| format!("{} (restart the control plane)", row(it))))
+    let NeedsRestart { data_plane: data, control_plane: control } = pending;
+    let has = |list: &[Setting], setting: &Setting| list.iter().any(|it| it.key == setting.key);
+    let only_data = data.iter().filter(move |it| !has(control, it)).map(|it| (it, "signalbox restart data"));
+    let others = control.iter().map(move |it| {
+        (it, if has(data, it) { "restart the whole node" } else { "restart the control plane" })
+    });
+    only_data.chain(others).map(|(setting, remedy)| format!("{} ({remedy})", row(setting)))
 }
 
 fn row(Setting { key, in_use, configured }: &Setting) -> String {

@@ -1,10 +1,11 @@
 //! Commands that call a procedure of the node, and what they print.
 
-use crate::commands::{DEFAULT_REALM, OperatorError, Output, call, table};
+use crate::commands::{DEFAULT_REALM, OperatorError, Output, TRAFFIC, call, send, table};
 use base::time::iso_8601;
 use model::config::Config;
 use procedures::table::{
-    ApiKeyAdd, CallProcedure, GrantCreate, RealmGet, RealmList, SecurityIsEnabled, TicketIssue,
+    ApiKeyAdd, CallProcedure, GrantCreate, RealmGet, RealmList, SecurityIsEnabled, ShowRealm, ShowStatus,
+    TicketIssue, WebhookList,
 };
 use procedures::{Listing, Procedure, Request};
 use security::grant::{STAR, mqtt_advice};
@@ -44,8 +45,10 @@ pub fn order(config: &Config, wanted: &Wanted) -> Output {
         Show::Table(_) => perform_all(config, wanted.request.clone()).map(|all| all.rows.into()),
         _ => perform(config, &wanted.request),
     };
-    let result = result.map_err(|error| with_realm_advice(config, &wanted.request, error))?;
+    let mut result = result.map_err(|error| with_realm_advice(config, &wanted.request, error))?;
+    add_traffic_rules(config, &wanted.request, &mut result);
     warn_of_useless_ticket(config, &wanted.request);
+    warn_of_missing_bridge(config, &wanted.request);
     match wanted.show {
         Show::If { flag, otherwise, .. } if result[flag] != true => {
             Err(OperatorError::Refused(format!("not {flag}: {otherwise}")))
@@ -84,6 +87,27 @@ fn with_realm_advice(config: &Config, request: &Request, error: OperatorError) -
             })
         }
         error => error,
+    }
+}
+
+/// `realm show` also has the traffic rules that are set. They are not among the security settings.
+fn add_traffic_rules(config: &Config, request: &Request, result: &mut Value) {
+    if let Some(realm) = request.args.first().and_then(Value::as_str).filter(|_| request.is::<RealmGet>())
+        && let Some(fields) = result.as_object_mut()
+        && let Ok(Value::Object(settings)) = send(config, ShowRealm { realm: realm.to_owned() }.request())
+    {
+        fields.extend(settings.into_iter().filter(|(key, _)| TRAFFIC.iter().any(|(_, rule)| rule == key)));
+    }
+}
+
+fn warn_of_missing_bridge(config: &Config, request: &Request) {
+    if request.is::<WebhookList>()
+        && call(config, ShowStatus {}).is_ok_and(|status| status.roles.iter().all(|role| role != "bridge"))
+    {
+        crate::print_message(
+            "this node lacks the role \"bridge\", so it has no webhooks; ask a node that has the role, see \
+             `signalbox cluster members`",
+        );
     }
 }
 

@@ -1,6 +1,6 @@
 //! `signalbox cluster rebalance`: repeats the node's step until the nodes are even, or no longer get closer.
 
-use crate::commands::{OperatorError, Output, call, lines};
+use crate::commands::{OperatorError, Output, call, lines, write_out};
 use crate::print_message;
 use model::config::Config;
 use procedures::table::{ClusterRebalance, ShowCluster};
@@ -10,19 +10,47 @@ use std::time::{Duration, Instant};
 /// Longer than the pause of common clients before their first attempt to reconnect.
 const STANDSTILL_MAX: Duration = Duration::from_secs(30);
 
+/// Evens out each pool of nodes that serve the same realms, one after the other.
 pub fn rebalance(config: &Config, rate: u64, is_dry_run: bool) -> Output {
-    let mut step = call(config, ClusterRebalance { rate: Some(0), keep: None })?;
+    let untagged = call(config, ClusterRebalance { rate: Some(0), keep: None, pool: None })?;
+    if untagged.pools.is_empty() {
+        return even_out(config, None, rate, is_dry_run);
+    }
+    let first = (!untagged.nodes.is_empty()).then_some(None);
+    let mut failed = 0;
+    for pool in first.into_iter().chain(untagged.pools.iter().map(|pool| Some(pool.as_str()))) {
+        write_out(&format!(
+            "nodes with {}:\n",
+            pool.map_or("no tag of a realm".into(), |it| format!("tags {it}"))
+        ))?;
+        match even_out(config, pool, rate, is_dry_run) {
+            Ok(text) => _ = write_out(&text)?,
+            Err(error) => {
+                print_message(&error.to_string());
+                failed += 1;
+            }
+        }
+    }
+    match failed {
+        0 => Ok(String::new()),
+        _ => Err(OperatorError::Refused(format!("pools that are not even: {failed}"))),
+    }
+}
+
+fn even_out(config: &Config, pool: Option<&str>, rate: u64, is_dry_run: bool) -> Output {
+    let ask =
+        |rate, keep| call(config, ClusterRebalance { rate: Some(rate), keep, pool: pool.map(str::to_owned) });
+    let mut step = ask(0, None)?;
     if is_dry_run {
         let above = step.nodes.iter().map(|node| node.sessions.saturating_sub(step.keep));
         let count: u64 = if step.even { 0 } else { above.sum() };
         return Ok(format!("{}sessions to move: {count}\n", table(config, &step)));
     }
     // The mean falls while clients are on their way, and must not be followed down.
-    let asked = ClusterRebalance { rate: Some(rate), keep: Some(step.keep) };
-    let (mut ended, mut least_lack, mut progressed) = (0, lack(&step, step.keep), Instant::now());
     let target = step.keep;
+    let (mut ended, mut least_lack, mut progressed) = (0, lack(&step, target), Instant::now());
     while !step.even {
-        step = call(config, ClusterRebalance { ..asked })?;
+        step = ask(rate, Some(target))?;
         if lack(&step, target) < least_lack {
             (least_lack, progressed) = (lack(&step, target), Instant::now());
         }
