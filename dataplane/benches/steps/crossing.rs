@@ -4,7 +4,7 @@
 //! batches as it sends, as under a load that the kernel has spread evenly. Payloads have 128 bytes.
 
 use crate::cluster::{Cluster, End, Layout};
-use crate::{Step, payload};
+use crate::{Step, URI, payload};
 use codec::mqtt::{Message, Options, Packet, Qos, RetainHandling, Subscribe, Version};
 use codec::wamp::encode::{self, Field};
 use codec::wamp::message::code;
@@ -13,6 +13,7 @@ use rig::mqtt::{encoded, hello};
 
 pub const ONE_SHARD: Layout = Layout { nodes: 1, shards: 1 };
 pub const TWO_SHARDS: Layout = Layout { nodes: 1, shards: 2 };
+pub const FOUR_SHARDS: Layout = Layout { nodes: 1, shards: 4 };
 pub const TWO_NODES: Layout = Layout { nodes: 2, shards: 1 };
 
 /// Where the subscribers of one publisher's topics are.
@@ -40,6 +41,24 @@ pub fn events(layout: Layout, reach: Reach, count: usize) -> Step {
         |shard| (cluster.join(shard), topics(shard, shards, reach, count).flat_map(publish).collect());
     let publishers = (0..shards).map(publisher).collect();
     publish_in_turn(cluster, publishers, count)
+}
+
+/// An event of so many bytes, for a subscriber on each shard.
+pub fn broadcast(layout: Layout, bytes: usize) -> Step {
+    let (mut cluster, args) = (Cluster::new(layout), crate::args(bytes));
+    let publisher = |shard| {
+        let (subscriber, mut subscribe) = (
+            cluster.join(shard),
+            frame(|out| encode::id_dict_uri(SERIALIZER, out, code::SUBSCRIBE, 1, &[], URI)),
+        );
+        cluster.receive(subscriber, &mut subscribe);
+        (
+            cluster.join(shard),
+            frame(|out| encode::publish(SERIALIZER, out, 100_000, &[], URI, payload(&args))),
+        )
+    };
+    let publishers = (0..layout.shards).map(publisher).collect();
+    publish_in_turn(cluster, publishers, 1)
 }
 
 /// MQTT messages of QoS 0, each to another topic, for subscribers with a `#`.

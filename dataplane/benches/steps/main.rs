@@ -14,7 +14,7 @@ mod scaling;
 use base::ids::{BootEpoch, RealmId};
 use codec::wamp::message::code;
 use codec::wamp::{OwnedValue, Payload, decode, encode};
-use crossing::{ONE_SHARD, Reach, TWO_NODES, TWO_SHARDS};
+use crossing::{FOUR_SHARDS, ONE_SHARD, Reach, TWO_NODES, TWO_SHARDS};
 use model::security::{Grant, Permission, PermissionSet, Policy, RealmSecurity, Resource, Roles};
 use mqtt::{Load, QOS_0, QOS_1, WILD};
 use rig::bench::{self, ID_PLACEHOLDER, Numbered, SERIALIZER, config, connect, frame, is_measured, receive};
@@ -33,7 +33,7 @@ type Step = Box<dyn FnMut()>;
 /// for that many messages. The limits are at most a tenth above the measured counts.
 type Case = (&'static str, usize, u64, fn(usize) -> Step);
 
-const CASES: [Case; 32] = [
+const CASES: [Case; 33] = [
     ("parse", 1, 398, |_| parse()),
     ("encode", 1, 198, |_| encode()),
     ("route", 100, 525, route),
@@ -61,6 +61,7 @@ const CASES: [Case; 32] = [
     ("shards", 1, 5_900, |count| crossing::events(TWO_SHARDS, Reach::NextShard, count)),
     ("shards-topics", 100, 1_700, |count| crossing::events(TWO_SHARDS, Reach::NextShard, count)),
     ("shards-mqtt-topics", 100, 2_060, |count| crossing::messages(TWO_SHARDS, count)),
+    ("shards-5KiB", 1, 20_000, |_| crossing::broadcast(FOUR_SHARDS, 5 << 10)),
     ("shards-calls", 64, 3_950, |count| crossing::calls(TWO_SHARDS, count)),
     ("nodes", 1, 7_200, |count| crossing::events(TWO_NODES, Reach::NextShard, count)),
     ("nodes-topics", 100, 2_500, |count| crossing::events(TWO_NODES, Reach::NextShard, count)),

@@ -27,3 +27,4 @@ pub mod uplink;
 pub mod values;
 
 pub use dispatch::Router;
+pub use dispatch::bursts::Gathered;

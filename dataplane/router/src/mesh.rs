@@ -1,8 +1,8 @@
 //! Messages between the shards of a node.
 //!
 //! In each turn a shard sends every other shard at most one [`Batch`]: typed items, and one arena with the
-//! text and payloads they refer to. Batches from one shard to another arrive whole and in order; none are
-//! dropped.
+//! text and payloads they refer to. A large payload for several shards is not in the arena: their batches
+//! share it. Batches from one shard to another arrive whole and in order; none are dropped.
 
 mod broker;
 mod kinds;
@@ -10,6 +10,7 @@ mod kinds;
 use crate::error::RouterError;
 use base::ids::{BootEpoch, Match, NodeId, RealmId, RouteKind, ShardId};
 pub use broker::{Address, ReplayId, RetainTerms, RetainedItem};
+use bytes::Bytes;
 use codec::http::Kind;
 use codec::wamp::{Payload, Serializer, utf8};
 use identity::Slot;
@@ -165,7 +166,7 @@ impl Lost {
     }
 }
 
-/// A range of the arena.
+/// A range of the arena, or of the shared payloads, which count down from the highest address.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Span {
     start: u32,
@@ -353,6 +354,9 @@ pub enum Item {
 pub struct Batch {
     items: Vec<Item>,
     arena: Vec<u8>,
+    /// Payloads that other batches hold too, each with its start.
+    shared: Vec<(u32, Bytes)>,
+    shared_bytes: usize,
 }
 
 /// Size of a packed slot and session.
@@ -376,13 +380,15 @@ impl Batch {
     /// The size of the batch, for backlog accounting.
     #[inline]
     pub fn bytes_len(&self) -> usize {
-        self.arena.len() + self.items.len() * size_of::<Item>()
+        self.arena.len() + self.shared_bytes + self.items.len() * size_of::<Item>()
     }
 
     #[inline]
     pub fn clear(&mut self) {
         self.items.clear();
         self.arena.clear();
+        self.shared.clear();
+        self.shared_bytes = 0;
         self.shrink_to(KEEP_BYTES_MAX);
     }
 
@@ -414,6 +420,25 @@ impl Batch {
     pub(crate) fn put_payload(&mut self, serializer: Serializer, payload: Payload<'_>) -> PayloadSpan {
         let args = payload.args.map(|bytes| self.put(bytes));
         let kwargs = payload.kwargs.map(|bytes| self.put(bytes));
+        PayloadSpan { serializer, args, kwargs }
+    }
+
+    /// Holds `shared`, which has the parts of `payload` one after the other.
+    pub(crate) fn hold_payload(
+        &mut self,
+        serializer: Serializer,
+        payload: Payload<'_>,
+        shared: &Bytes,
+    ) -> PayloadSpan {
+        self.shared_bytes += shared.len();
+        let mut start =
+            u32::MAX - u32::try_from(self.shared_bytes).expect("the backlog limit bounds a batch");
+        self.shared.push((start, shared.clone()));
+        let [args, kwargs] = [payload.args, payload.kwargs].map(|part| {
+            let span = Span { start, len: part?.len() as u32 };
+            start += span.len;
+            Some(span)
+        });
         PayloadSpan { serializer, args, kwargs }
     }
 
@@ -485,7 +510,14 @@ impl Batch {
 
     #[inline]
     pub fn bytes(&self, span: Span) -> &[u8] {
-        &self.arena[span.start as usize..][..span.len as usize]
+        let start = span.start as usize;
+        self.arena.get(start..start + span.len as usize).unwrap_or_else(|| self.shared_part(span))
+    }
+
+    #[cold]
+    fn shared_part(&self, span: Span) -> &[u8] {
+        let (start, shared) = &self.shared[self.shared.partition_point(|(start, _)| *start > span.start)];
+        &shared[(span.start - start) as usize..][..span.len as usize]
     }
 
     /// Reads text; the span must have been stored as text.
@@ -537,6 +569,15 @@ mod tests {
             let span = batch.put_attributes(terms, u64::from(flags), b"ppt");
             assert_eq!(batch.attributes(terms, span), (u64::from(flags), &b"ppt"[..]));
         }
+        let parts = [(Some(&b"ab"[..]), Some(&b"c"[..])), (None, Some(b"de")), (Some(b"fgh"), None)];
+        let held = parts.map(|(args, kwargs)| {
+            let shared = [args.unwrap_or_default(), kwargs.unwrap_or_default()].concat().into();
+            batch.hold_payload(Serializer::Json, Payload { args, kwargs }, &shared)
+        });
+        assert_eq!(
+            held.map(|span| batch.payload(span)),
+            parts.map(|(args, kwargs)| Payload { args, kwargs })
+        );
         batch.clear();
         assert!(batch.is_empty() && batch.bytes_len() == 0);
     }

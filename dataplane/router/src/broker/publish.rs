@@ -434,6 +434,10 @@ impl Remote {
         wants_ack: bool,
     ) -> (NodeSet, Option<u16>) {
         for shard in self.shards.iter() {
+            if published.payload.bytes_len() >= SHARED_BYTES_MIN && self.shards.iter().nth(1).is_some() {
+                share_with_shards(cx, (self.realm, self.shards), *published);
+                break;
+            }
             let (realm, batch) = (cx.routes.realms[self.realm].id, cx.env.mesh(shard));
             let published = published.put(batch);
             batch.push(Item::Publish { realm, published });
@@ -446,3 +450,22 @@ impl Remote {
         cx.relay.publish(&mut cx.env, slot, self.nodes, &event)
     }
 }
+
+/// Sends a publication to several shards with one copy of its payload.
+#[inline(never)]
+fn share_with_shards(
+    cx: &mut Context<impl Clients>,
+    (realm, shards): (RealmIndex, ShardSet),
+    published: Published<'_>,
+) {
+    let Payload { args, kwargs } = published.payload;
+    let shared = cx.env.pool.share_copy([args.unwrap_or_default(), kwargs.unwrap_or_default()]);
+    for shard in shards.iter() {
+        let (realm, batch) = (cx.routes.realms[realm].id, cx.env.mesh(shard));
+        let published = published.put_shared(batch, &shared);
+        batch.push(Item::Publish { realm, published });
+    }
+}
+
+/// Smaller payloads are copied for each shard, because all their CPUs would write one reference count.
+const SHARED_BYTES_MIN: usize = 4 << 10;

@@ -5,7 +5,7 @@
 //! other shards are in [`Dealer::foreign`], those from other nodes in their relay link.
 
 mod answers;
-mod bursts;
+pub mod bursts;
 mod by_request;
 pub mod calls;
 pub(crate) mod cancel;

@@ -1,11 +1,11 @@
 //! Broker and dealer of a shard, with their shared context.
 
+pub(crate) mod bursts;
 pub(crate) mod claims;
 pub(crate) mod control;
 pub mod nodes;
 mod provisional;
-pub(crate) mod series;
-mod shards;
+pub(crate) mod shards;
 
 use crate::broker::Broker;
 use crate::context::{Clients, Context};

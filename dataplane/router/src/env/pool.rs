@@ -89,21 +89,28 @@ impl Pool {
         }
     }
 
-    /// Turns frames into bytes that several receivers can hold, in memory that all earlier ones have let go.
+    /// Turns frames into bytes that several receivers can hold.
     pub fn share(&mut self, mut frames: Vec<u8>) -> Bytes {
-        let size = frames.len().next_power_of_two();
-        let Some(kept) = self.shared.get_mut(size.ilog2() as usize) else {
+        if frames.len() > POOL_BUFFER_BYTES_MAX {
             frames.shrink_to_fit();
             return frames.into();
-        };
+        }
+        let shared = self.share_copy([&frames, &[]]);
+        self.put_back(frames);
+        shared
+    }
+
+    /// Copies two parts into bytes that several receivers can hold, in memory that earlier ones have let go.
+    pub fn share_copy(&mut self, parts: [&[u8]; 2]) -> Bytes {
+        let size = (parts[0].len() + parts[1].len()).next_power_of_two();
+        let Some(kept) = self.shared.get_mut(size.ilog2() as usize) else { return parts.concat().into() };
         let is_free = kept.front_mut().is_some_and(|oldest| oldest.try_reclaim(size));
         let is_full = kept.len() >= POOL_BUFFERS_MAX.min(SHARED_BYTES_MAX / size);
         let oldest = if is_free || is_full { kept.pop_front() } else { None };
         let mut memory = oldest.filter(|_| is_free).unwrap_or_else(|| BytesMut::with_capacity(size));
-        memory.extend_from_slice(&frames);
+        parts.iter().for_each(|part| memory.extend_from_slice(part));
         let shared = memory.split().freeze();
         kept.push_back(memory);
-        self.put_back(frames);
         shared
     }
 

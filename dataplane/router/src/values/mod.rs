@@ -14,6 +14,7 @@ use crate::mesh::{Batch, Caller, PublishedSpan, Span, Terms};
 use crate::values::delivery::Delivery;
 use crate::values::extra::Extra;
 use base::ids::{RealmId, ShardId};
+use bytes::Bytes;
 use codec::mqtt::Qos;
 use codec::wamp::encode::Field;
 use codec::wamp::{Payload, Plain, Serializer};
@@ -64,6 +65,12 @@ impl<'a> Published<'a> {
             None => (Span::EMPTY, batch.put_payload(from, payload)),
         };
         PublishedSpan { topic, publication, extra, payload, event, is_acknowledged }
+    }
+
+    /// As [`Published::put`], but the batch holds `shared`, a copy of the payload.
+    pub(crate) fn put_shared(&self, batch: &mut Batch, shared: &Bytes) -> PublishedSpan {
+        let head = Self { payload: Payload::default(), encoded: None, ..*self }.put(batch);
+        PublishedSpan { payload: batch.hold_payload(self.from, self.payload, shared), ..head }
     }
 
     #[inline(always)]

@@ -10,6 +10,7 @@ use base::ids::ShardId;
 use identity::ConnId;
 use model::metrics::Counter;
 use model::relay::{self, Kind};
+use router::Gathered;
 use router::dealer::lost::LostCalls;
 use router::mesh::{Batch, Feeder, Item, ToHolder, ToTunnel};
 use router::meta::gather::Asker;
@@ -121,18 +122,16 @@ impl Shard {
     #[inline]
     pub(crate) fn mesh_batch(&mut self, from: ShardId, batch: &Batch) {
         let mut items = batch.items();
-        while let Some(item) = items.first() {
-            let count = match items {
-                [Item::Publish { .. }, Item::Publish { .. }, ..] => {
-                    self.sessions.router.mesh_events(batch, items)
-                }
-                _ => 0,
-            };
-            if count == 0 {
-                self.mesh_item(from, batch, item);
+        while !items.is_empty() {
+            let Gathered { count, done } = self.sessions.router.mesh_burst(batch, items);
+            if done > 0 {
+                self.sessions.settle();
             }
-            self.sessions.settle();
-            items = &items[count.max(1)..];
+            for item in &items[done..count] {
+                self.mesh_item(from, batch, item);
+                self.sessions.settle();
+            }
+            items = &items[count..];
         }
     }
 

@@ -6,16 +6,18 @@ use crate::service::held::Held;
 use crate::service::{Sessions, authorizer, procedures};
 use crate::session::request::{OwnedRequest, Request, Verb, name_of};
 use base::ids::RouteKind;
+use codec::wamp::Plain;
 use identity::Slot;
 use model::metrics::Counter;
 use router::broker::publish::{Batch, Publish};
 use router::broker::retained::Retention;
 use router::broker::subscribe::Subscribe;
 use router::context::Violation;
+use router::dealer::bursts::Calls;
 use router::dealer::calls::{CallState, Called};
 use router::dealer::register::Register;
 use router::error::RouterError;
-use router::mesh::{Caller, Terms};
+use router::mesh::{Caller, Owner, Terms};
 use router::values::Calling;
 use router::values::extra::PublishOptions;
 
@@ -181,11 +183,8 @@ impl<F: Frontends> Sessions<F> {
         terms.session = owner.session;
         let session = cx.clients.session(slot);
         let (realm, guess) = (session.realm, session.last_procedure);
-        let mut who = std::mem::take(&mut self.caller);
-        who.clear();
-        if !session.identity.is_anonymous() {
-            session.identity.disclosed(terms.session).pack(&mut who);
-        }
+        let who = self.take_who(owner);
+        let cx = &mut self.router.cx;
         let caller = Caller { owner, request: id };
         let calling = Calling { caller, terms, key, who: &who, ppt: &ppt, from, payload };
         let mut near = guess;
@@ -202,6 +201,37 @@ impl<F: Frontends> Sessions<F> {
         }
         self.caller = who;
         Ok(())
+    }
+
+    /// Handles all calls of a burst, or none.
+    pub(crate) fn handle_calls(&mut self, slot: Slot, burst: &mut [Plain<'_>]) -> bool {
+        let procedure = burst[0].uri;
+        if !self.may_use(slot, RouteKind::Procedure, procedure) {
+            return false;
+        }
+        let (from, session) = (self.conn(slot).serializer, self.session(slot));
+        let (realm, mut near) = (session.realm, session.last_procedure);
+        let owner = self.router.cx.clients.owner(self.router.cx.env.me, slot);
+        let who = self.take_who(owner);
+        let calls = Calls { owner, who: &who, from, realm, procedure };
+        let is_done = self.router.dealer.call_burst(&mut self.router.cx, &calls, burst, &mut near);
+        self.caller = who;
+        if is_done {
+            self.note_use(slot, RouteKind::Procedure, procedure, near);
+        }
+        is_done
+    }
+
+    /// Packs what may be disclosed about a caller. The buffer belongs back in `self.caller`.
+    #[inline(always)]
+    fn take_who(&mut self, owner: Owner) -> Vec<u8> {
+        let mut who = std::mem::take(&mut self.caller);
+        who.clear();
+        let identity = &self.session(owner.slot).identity;
+        if !identity.is_anonymous() {
+            identity.disclosed(owner.session).pack(&mut who);
+        }
+        who
     }
 
     /// Whether a CALL continues a call in progress, in which case it repeats that call's id.

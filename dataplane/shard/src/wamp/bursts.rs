@@ -91,18 +91,6 @@ fn publish_burst(sessions: &mut Sessions<impl Frontends>, slot: Slot, burst: &mu
     done
 }
 
-/// Handles all calls or none.
 fn call_burst(sessions: &mut Sessions<impl Frontends>, slot: Slot, burst: &mut [Plain<'_>]) -> usize {
-    let uri = burst[0].uri;
-    if !sessions.may_use(slot, RouteKind::Procedure, uri) {
-        return 0;
-    }
-    let (from, session) = (sessions.conn(slot).serializer, sessions.session(slot));
-    let (realm, mut near) = (session.realm, session.last_procedure);
-    let router = &mut sessions.router;
-    if !router.dealer.call_burst(&mut router.cx, (slot, from), (realm, uri), burst, &mut near) {
-        return 0;
-    }
-    sessions.note_use(slot, RouteKind::Procedure, uri, near);
-    burst.len()
+    if sessions.handle_calls(slot, burst) { burst.len() } else { 0 }
 }

@@ -18,10 +18,10 @@ struct Client {
 }
 
 impl Client {
-    fn join(rig: &mut Rig, rng: &mut Rng, realm: &str, usual: Serializer) -> Self {
+    fn join(rig: &mut Rig, rng: &mut Rng, realm: &str, usual: Serializer, shard: usize) -> Self {
         let serializer = if rng.u8(..5) > 0 { usual } else { SERIALIZERS[rng.usize(..3)] };
         let framing = if rng.bool() { Framing::RawSocket } else { Framing::WebSocket };
-        let at = rig.connect(usize::from(rng.u8(..6) == 0), framing as usize).expect("there is room");
+        let at = rig.connect(shard, framing as usize).expect("there is room");
         let message_bytes_max = if rng.u8(..8) == 0 { 1 << 9 } else { 1 << 24 };
         let mut bytes = Vec::new();
         match framing {
@@ -65,7 +65,11 @@ fn run(seed: u64, together: bool) -> (Vec<Vec<u8>>, [u64; 5]) {
         (config.limits.calls_pending_max, config.limits.invocations_pending_max) = (200, 300);
     });
     let (realm, usual) = (["realm1", "strict"][seed as usize % 2], SERIALIZERS[seed as usize % 3]);
-    let mut clients: Vec<_> = (0..4).map(|_| Client::join(&mut rig, &mut rng, realm, usual)).collect();
+    let join = |_| {
+        let shard = usize::from(rng.u8(..3) == 0);
+        Client::join(&mut rig, &mut rng, realm, usual, shard)
+    };
+    let mut clients: Vec<_> = (0..4).map(join).collect();
     let is_varied = seed % 4 >= 2;
     // Client 0 is the callee.
     let (mut called, mut answered) = (0, 0);
@@ -123,7 +127,7 @@ fn run(seed: u64, together: bool) -> (Vec<Vec<u8>>, [u64; 5]) {
     let got = rig.links.iter_mut().map(|link| std::mem::take(&mut link.got)).collect();
     let counters =
         [Counter::Publishes, Counter::Events, Counter::Calls, Counter::Results, Counter::MessagesSent];
-    let counters = counters.map(|counter| rig.counter(0, counter));
+    let counters = counters.map(|counter| rig.counter(0, counter) + rig.counter(1, counter));
     rig.close_all();
     settle(&mut rig);
     rig.check_empty();
@@ -173,4 +177,54 @@ fn a_slow_subscriber_is_told_how_many_events_of_shared_bursts_it_lost() {
         assert_eq!(event[4][0], next - 1);
     }
     assert!(next == 5_000 && events.len() < 2_500 && messages(&mut rig, quick).len() == 5_000);
+}
+
+#[test]
+fn a_burst_of_calls_from_another_shard_can_be_disclosed_and_canceled() {
+    let mut rig = Rig::new(2, |_| {});
+    let roles = r#"{"caller":{},"callee":{"features":{"call_canceling":true}}}"#;
+    let [(callee, _), (caller, _)] = [0, 1].map(|shard| join(&mut rig, shard, "realm1", roles));
+    let mut exchange = |from, texts: &[&str], to| {
+        rig.receive(from, &frames(texts));
+        settle(&mut rig);
+        messages(&mut rig, to).iter().map(|text| serde_json::from_str(text).unwrap()).collect::<Vec<Value>>()
+    };
+    exchange(callee, &[r#"[64,1,{},"a.b"]"#, r#"[64,2,{"disclose_caller":true},"a.c"]"#], callee);
+    let calls = [r#"[48,1,{},"a.b",[1]]"#, r#"[48,2,{},"a.b",[2]]"#, r#"[48,3,{},"a.b",[3]]"#];
+    assert_eq!(exchange(caller, &calls, callee).len(), 3);
+    let interrupts = exchange(caller, &[r#"[49,2,{"mode":"killnowait"}]"#], callee);
+    assert_eq!((&interrupts[0][0], &interrupts[0][1]), (&json!(69), &json!(2)));
+    let answers = exchange(callee, &["[70,1,{},[1]]", "[70,2,{},[2]]", "[70,3,{},[3]]"], caller);
+    assert_eq!(answers[0][4], "wamp.error.canceled");
+    assert_eq!(answers[1..], [json!([50, 1, {}, [1]]), json!([50, 3, {}, [3]])]);
+    let disclosed = exchange(caller, &[r#"[48,4,{},"a.c"]"#, r#"[48,5,{},"a.c"]"#], callee);
+    assert!(disclosed.len() == 2 && disclosed.iter().all(|it| it[3]["caller"].is_u64()), "{disclosed:?}");
+    rig.close_all();
+    settle(&mut rig);
+    rig.check_empty();
+}
+
+#[test]
+fn large_events_reach_several_shards_whole_and_in_order_among_small_ones() {
+    let mut rig = Rig::new(3, |_| {});
+    let subscribers = [0, 1, 2].map(|shard| join(&mut rig, shard, "realm1", r#"{"subscriber":{}}"#).0);
+    for at in subscribers {
+        rig.receive(at, &frames(&[r#"[32,1,{},"a.b"]"#]));
+        rig.run();
+        messages(&mut rig, at);
+    }
+    let publisher = join(&mut rig, 0, "realm1", r#"{"publisher":{}}"#).0;
+    // The second round uses the memory of the first.
+    for letter in ["x", "y"] {
+        let payloads = [(5_000, 0), (3, 3), (0, 6_000), (3_000, 3_000), (7, 0), (140_000, 9)]
+            .map(|(args, kwargs)| [json!([letter.repeat(args)]), json!({"k": "z".repeat(kwargs)})]);
+        for [args, kwargs] in &payloads {
+            rig.receive(publisher, &frames(&[&json!([16, 1, {}, "a.b", args, kwargs]).to_string()]));
+        }
+        rig.run();
+        for at in subscribers {
+            let payload = |text: &String| serde_json::from_str::<Vec<Value>>(text).unwrap().split_off(4);
+            assert!(messages(&mut rig, at).iter().map(payload).eq(payloads.clone()));
+        }
+    }
 }
