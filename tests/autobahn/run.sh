@@ -3,7 +3,7 @@
 # (`listener.echo`), in two steps: framing, UTF-8, closing and limits; then compression. Prints `N passed, N failed,
 # N skipped` for each; non-zero when any case failed, was not run, or found a feature missing.
 #
-# `run.sh protocol` and `run.sh compression` run one step.
+# `run.sh protocol` and `run.sh compression` run one step. `run.sh sample` runs two sizes of each kind of compression.
 # SIGNALBOX_BIN names the executable; without it, it is built. STEP_S bounds each step, in seconds.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -11,7 +11,7 @@ cd "$(dirname "$0")/../.."
 readonly KOSOKU=0.1.0
 readonly STEP_S=${STEP_S:-900}
 readonly READY_S=${READY_S:-60}
-readonly -A CASES=([protocol]=301 [compression]=216)
+readonly -A CASES=([protocol]=301 [compression]=216 [sample]=24)
 target=$(cargo metadata --format-version 1 --no-deps |
     python3 -c 'import json, sys; print(json.load(sys.stdin)["target_directory"])')
 work=$target/autobahn
@@ -106,6 +106,12 @@ step() {
     printf '%s took %d s\n' "$name" "$((SECONDS - begun))"
 }
 
-[ "${1:-}" = compression ] || step protocol -x '12.*' -x '13.*'
-[ "${1:-}" = protocol ] || step compression -i '12.*' -i '13.*'
+for name in ${1:-protocol compression}; do
+    case $name in
+    protocol) step protocol -x '12.*' -x '13.*' ;;
+    compression) step compression -i '12.*' -i '13.*' ;;
+    sample) step sample -i '12.*.3' -i '12.*.11' -i '13.*.3' -i '13.*.11' ;;
+    *) printf 'no such step: %s\n' "$name" >&2 && exit 2 ;;
+    esac
+done
 exit $failed
