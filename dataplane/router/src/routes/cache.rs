@@ -2,7 +2,6 @@
 
 use crate::routes::resolve::Resolved;
 use crate::values::RealmIndex;
-use arrayvec::ArrayVec;
 use base::ids::RouteKind;
 use base::uri::is_same;
 use foldhash::fast::RandomState;
@@ -21,10 +20,6 @@ struct Entry {
 }
 
 const USERS_MAX: usize = 2;
-
-/// Indexes that may be those of some URIs.
-pub type Guesses = ArrayVec<u32, GUESSES_MAX>;
-const GUESSES_MAX: usize = 32;
 
 impl Entry {
     #[inline(always)]
@@ -85,30 +80,6 @@ impl Cache {
     pub fn find(&self, realm: RealmIndex, kind: RouteKind, uri: &str, version: u64) -> Option<usize> {
         let at = self.place(Self::hash(&self.hasher, realm, kind, uri), realm, kind, uri)?;
         (self.entries[at].version == version).then_some(at)
-    }
-
-    /// Guesses the indexes of these topics, and loads their entries into the CPU's cache. A look-up reads
-    /// three places, each named by the one before. Step by step for many topics, these reads overlap.
-    #[inline(always)]
-    pub fn prefetch<'a>(
-        &self,
-        realm: RealmIndex,
-        topics: impl Iterator<Item = &'a str>,
-        guesses: &mut Guesses,
-    ) {
-        let hash = |topic| Self::hash(&self.hasher, realm, RouteKind::Topic, topic);
-        let mut hashes = ArrayVec::<u64, GUESSES_MAX>::new();
-        topics.take(GUESSES_MAX).for_each(|topic| hashes.push(hash(topic)));
-        guesses.clear();
-        for hash in &hashes {
-            guesses.push(self.index.find(*hash, |_| true).copied().unwrap_or(u32::MAX));
-        }
-        let mut sum = 0;
-        for entry in guesses.iter().filter_map(|at| self.entries.get(*at as usize)) {
-            let topic = entry.resolved.topics.first().copied().unwrap_or(0);
-            sum ^= u32::from(entry.uri.bytes().next().unwrap_or(0)) ^ topic ^ entry.realm.0;
-        }
-        std::hint::black_box(sum);
     }
 
     /// Whether the entry at `at`, a guess, is for this URI and `version`.

@@ -1,7 +1,6 @@
 //! Finds the consecutive publications whose topics have the same receivers.
 
 use crate::routes::Routes;
-use crate::routes::cache::Guesses;
 use crate::routes::resolve::Resolved;
 use crate::values::RealmIndex;
 use arrayvec::ArrayVec;
@@ -11,8 +10,6 @@ use codec::wamp::{BURST_MAX, Plain};
 
 /// The place in the route cache for each message of a series.
 pub type SeriesRoutes = ArrayVec<u32, BURST_MAX>;
-
-type Found = Result<u32, Option<u32>>;
 
 impl Routes {
     /// Fills `routes` for the first of `events`, which has the route `first`, and for those that form a
@@ -36,23 +33,9 @@ impl Routes {
             routes.clear();
             routes.push(first);
         }
-        let (mut guesses, mut guessed_from) = (Guesses::new(), 0);
-        for (at, &Plain { uri, .. }) in (repeats..).zip(&events[repeats..]) {
+        for &Plain { uri, .. } in &events[repeats..] {
             if !std::ptr::eq(uri, last) && !is_same(uri.as_bytes(), last.as_bytes()) {
-                // A short series looks only a short way ahead, since the work beyond its end is lost.
-                if at >= 2 && at >= guessed_from + guesses.len() {
-                    let ahead = events[at..].iter().take(2 * at).map(|event| event.uri);
-                    self.cache.prefetch(realm, ahead, &mut guesses);
-                    guessed_from = at;
-                }
-                let is_right = |guess: &&u32| {
-                    self.cache.is_at(**guess, realm, RouteKind::Topic, uri, self.version(realm))
-                };
-                let found = match guesses.get(at - guessed_from).filter(is_right) {
-                    Some(guess) => self.like_at(first, rights, *guess as usize),
-                    None => self.like_unguessed(realm, first, rights, uri),
-                };
-                match found {
+                match self.like(realm, first, rights, uri) {
                     Ok(found) => (last, route) = (uri, found),
                     Err(next) => return next,
                 }
@@ -67,18 +50,14 @@ impl Routes {
     /// # Errors
     /// The topic's route, if it is cached.
     #[inline(always)]
-    pub fn like(&self, realm: RealmIndex, first: u32, rights: Option<u64>, topic: &str) -> Found {
+    pub fn like(
+        &self,
+        realm: RealmIndex,
+        first: u32,
+        rights: Option<u64>,
+        topic: &str,
+    ) -> Result<u32, Option<u32>> {
         let at = self.cache.find(realm, RouteKind::Topic, topic, self.version(realm)).ok_or(None)?;
-        self.like_at(first, rights, at)
-    }
-
-    #[inline(never)]
-    fn like_unguessed(&self, realm: RealmIndex, first: u32, rights: Option<u64>, topic: &str) -> Found {
-        self.like(realm, first, rights, topic)
-    }
-
-    #[inline(always)]
-    fn like_at(&self, first: u32, rights: Option<u64>, at: usize) -> Found {
         let is_allowed = rights.is_none_or(|rights| self.cache.is_allowed(at, rights));
         let is_like = is_allowed && self.cache.at(first as usize).is_like(self.cache.at(at));
         if is_like { Ok(at as u32) } else { Err(Some(at as u32)) }
