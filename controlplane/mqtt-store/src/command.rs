@@ -105,6 +105,8 @@ pub enum Command<'a> {
         key: u64,
         from: MoveStage,
     },
+    /// A move goes on although these nodes have not flushed their deposits.
+    Unflushed(Vec<NodeId>),
 }
 
 /// How far a session has left its partition.

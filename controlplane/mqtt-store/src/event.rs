@@ -81,6 +81,8 @@ pub enum Event<'a> {
     AllFlushed(u64),
     /// Answers [`Tell::Drain`].
     Drained(u64),
+    /// A move has gone on without this node. So the stubs here need the deposits that its shards repeat.
+    Unflushed,
 }
 
 /// From a gateway.
@@ -108,7 +110,7 @@ pub enum Tell {
     /// Has all gateways [flush](Event::Flush), under this ticket.
     FlushAll(u64),
     Flushed(u64),
-    /// Asks for an answer once the source and the heirs of a move have taken what the outbox has for them now.
+    /// Asks for an answer once the source and the heirs of a move have taken all that is in the outbox.
     Drain {
         ticket: u64,
         source: PartitionId,

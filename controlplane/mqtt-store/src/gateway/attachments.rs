@@ -51,6 +51,8 @@ pub struct Attachment {
     pub floor: Option<Version>,
     /// Sessions have moved away from it.
     pub has_heirs: bool,
+    /// See [`Event::Unflushed`](crate::event::Event::Unflushed).
+    pub wants_repeats: bool,
     /// Changes to confirm, each with the update of the shards that has them, once that is known.
     pub unconfirmed: VecDeque<(u64, Option<u64>)>,
     pub is_trimming: bool,
@@ -111,6 +113,7 @@ impl Attachments {
                 synced: None,
                 floor: None,
                 has_heirs: false,
+                wants_repeats: false,
                 unconfirmed: VecDeque::new(),
                 is_trimming: false,
                 is_new: false,
@@ -275,8 +278,8 @@ impl Gateway {
         self.existing_home(key).or_else(|| self.attachments.by_hash(self.bindings.tag_of(realm), key))
     }
 
-    /// The partition for the waiting messages of a group. A queue stays where it is until it is empty, so that
-    /// it keeps its order when the realm is rebound.
+    /// The partition for the waiting messages of a group. A queue stays where it is until it is empty, so
+    /// that it keeps its order when the realm is rebound.
     pub(super) fn queue_home(&self, realm: RealmId, key: u64) -> Option<Place> {
         let existing = self.routes.queues_of(key).min_by_key(|place| self.attachments[*place].id);
         existing.or_else(|| self.attachments.by_hash(self.bindings.tag_of(realm), key))

@@ -142,6 +142,7 @@ impl Gateway {
             Event::Flush(ticket) => self.ask_flush(place, ticket),
             Event::AllFlushed(ticket) => self.all_flushed(place, ticket),
             Event::Drained(ticket) => self.drained(place, ticket),
+            Event::Unflushed => self.attachments[place].wants_repeats = true,
             Event::Floor(heir, floor) => {
                 self.attachments[place].has_heirs = true;
                 let heir = self.attachments.place(heir)?;

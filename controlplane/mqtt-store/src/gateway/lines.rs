@@ -51,6 +51,8 @@ pub struct Pending {
     pub is_refused: bool,
     /// Its shard may have missed persistent groups that want it.
     pub lacks_groups: bool,
+    /// It came before the shard's first confirmation, so another gateway may have routed it already.
+    pub may_be_repeat: bool,
 }
 
 #[derive(Default)]

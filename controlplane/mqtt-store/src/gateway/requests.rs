@@ -12,7 +12,7 @@ use crate::gateway::lines::{Kind, LineState, Pending, Route};
 use crate::gateway::routes::Place;
 use crate::state::Partition;
 use crate::values::WhenFull;
-use base::ids::RealmId;
+use base::ids::{RealmId, ShardId};
 use foldhash::quality::FixedState;
 use model::inbox::{Delivery, Deposit, Down, REQUESTS_MAX, Reason, Request};
 use partitions::{Batch, PartitionId, Partitions};
@@ -39,6 +39,7 @@ impl Gateway {
                     route: None,
                     is_refused: false,
                     lacks_groups,
+                    may_be_repeat: !self.shards.is_in_force(ShardId(line.shard)),
                 });
                 if self.touched.last() != Some(&line) {
                     self.touched.push(line);
@@ -193,6 +194,9 @@ impl Gateway {
             Kind::Session(_, claim) => claim.uses_outbox || deposit.packet.is_some() || follows(),
             _ => false,
         };
+        if state.pending[at].may_be_repeat && !route.is_forwarded {
+            self.add_stubs(&mut route);
+        }
         if state.is_closing() && !route.is_forwarded {
             route.targets.retain(|place| !self.attachments[*place].is_down);
         }
@@ -210,6 +214,16 @@ impl Gateway {
         if is_hopeless {
             self.refuse(state, at);
         }
+    }
+
+    /// An heir that has taken a later deposit of the line skips this one, although its session was not there
+    /// yet. The source knows whether it has had it.
+    fn add_stubs(&self, route: &mut Route) {
+        let is_wanted = |place: &Place| self.attachments[*place].wants_repeats;
+        route.versions.retain(|(place, _)| !is_wanted(place));
+        route.targets.extend(self.attachments.places().filter(is_wanted));
+        route.targets.sort_unstable();
+        route.targets.dedup();
     }
 
     /// For want of a partition. A persistent publisher loses its connection instead, so that it keeps its

@@ -10,7 +10,7 @@ use crate::event::Tell;
 use crate::gateway::Gateway;
 use crate::gateway::attachments::Stage;
 use crate::gateway::routes::Place;
-use crate::state::{Leaver, TRANSIT_WAIT_MAX};
+use crate::state::{Leaver, Partition, TRANSIT_WAIT_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 use tracing::warn;
@@ -55,7 +55,12 @@ impl Gateway {
             "MQTT sessions move on without a node or partition that does not answer, so its last messages \
              may arrive twice or out of order; {remedy}"
         );
-        if wait.outboxes.is_none() { self.await_outboxes(source, wait) } else { self.proceed(source, wait) }
+        if wait.outboxes.is_some() {
+            return self.proceed(source, wait);
+        }
+        let nodes = self.partitions.machine(partition).map(Partition::unflushed).unwrap_or_default();
+        self.attachments.send(&mut self.partitions, source, |_| Command::Unflushed(nodes));
+        self.await_outboxes(source, wait);
     }
 
     pub(super) fn all_flushed(&mut self, source: Place, ticket: u64) {

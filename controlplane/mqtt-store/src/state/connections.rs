@@ -148,7 +148,7 @@ impl Partition {
     pub(super) fn set_data_plane(&mut self, node: NodeId, epoch: Option<u64>) -> usize {
         let known = self.data_planes.get_mut(&node);
         if let Some(known) = known.filter(|known| Some(known.epoch) == epoch) {
-            known.gone_ms = None;
+            (known.gone_ms, known.is_unflushed) = (None, false);
             return 0;
         }
         let work = self.end_data_plane(node);

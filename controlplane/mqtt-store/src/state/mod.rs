@@ -63,6 +63,8 @@ struct DataPlane {
     /// When it was given up. It may only be cut off, and must not have its deposits taken twice when it
     /// returns.
     gone_ms: Option<u64>,
+    /// See [`Event::Unflushed`]. It lasts until the node's gateway describes its data plane again.
+    is_unflushed: bool,
 }
 
 impl Machine for Partition {
@@ -196,6 +198,7 @@ impl Partition {
             }
             Command::Move { key, heir } => return self.advance_move(key, heir),
             Command::Proceed { key, from } => return self.proceed_with_move(key, from),
+            Command::Unflushed(nodes) => self.note_unflushed(&nodes),
             Command::Import(import) => self.import(origin, import.map(|payload| entry.span(payload))),
             Command::Upkeep(upkeep) => return self.keep_up(entry, upkeep),
         }

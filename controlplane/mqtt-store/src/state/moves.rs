@@ -20,7 +20,7 @@ use crate::state::core::{Core, envelope_of};
 use crate::state::lifecycle::SESSION_WORK;
 use crate::state::queue::Item;
 use crate::state::session::{Sent, Session, flight_of};
-use base::ids::RealmId;
+use base::ids::{NodeId, RealmId};
 use model::inbox::{PACKET_ID_MAX, Reason};
 use partitions::PartitionId;
 use partitions::log::Span;
@@ -250,6 +250,13 @@ impl Partition {
             Stage::Draining | Stage::Forwarding | Stage::Stub(_) => {}
         }
         SESSION_WORK
+    }
+
+    pub(super) fn note_unflushed(&mut self, nodes: &[NodeId]) {
+        for &node in nodes {
+            self.data_planes.entry(node).and_modify(|it| it.is_unflushed = true);
+            self.core.effects.emit(node, &Event::Unflushed);
+        }
     }
 
     fn leave_stub(&mut self, key: u64, since: Version) {

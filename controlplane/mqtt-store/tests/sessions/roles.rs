@@ -198,6 +198,31 @@ fn a_move_waits_for_a_shard_that_may_repeat_a_deposit() {
 }
 
 #[test]
+fn a_deposit_that_is_repeated_after_a_move_gave_up_waiting_for_it_is_not_lost() {
+    let mut cluster = with_a_tagged_node();
+    cluster.bind_all("x");
+    cluster.absent_subscriber(3, "a", "t");
+    let other = cluster.connect(0, Open { realm: OTHER_REALM, ..open("b") });
+    assert_eq!(cluster.ask(other, Request::Subscribe(vec![filter("t")])), Some(true));
+    cluster.close(other);
+    let outbox = cluster.connect(2, open(""));
+    cluster.run(1_000);
+    // The source misses the first deposit, and the later heir takes the second.
+    cluster.kill(3);
+    cluster.request(outbox, Request::Deposit(deposit("t", "1")));
+    cluster.request(outbox, Request::Deposit(Deposit { realm: OTHER_REALM, ..deposit("t", "2") }));
+    assert!(cluster.run_until(1_000, |it| it.sum(|status| status.queued) == 1));
+    cluster.kill_control_plane(2);
+    cluster.start(3);
+    cluster.bind_all("");
+    assert!(cluster.run_until(60_000, |it| it.tags_with_sessions().into_iter().eq([""])));
+    cluster.start(2);
+    assert_eq!(cluster.answer(outbox), Some(true));
+    cluster.run(1_000);
+    assert_eq!(cluster.collect(0, "a"), ["1"]);
+}
+
+#[test]
 fn the_queue_of_an_absent_group_keeps_its_order_while_its_realm_is_rebound() {
     let mut cluster = Cluster::prepared(1, 1, settings(1), |cluster| cluster.set_tags(0, &["x", "y"]));
     cluster.absent_subscriber(0, "a", GROUP);

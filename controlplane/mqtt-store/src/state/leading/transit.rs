@@ -69,6 +69,12 @@ impl Partition {
         }
     }
 
+    /// The nodes with a data plane that the flush under way still lacks.
+    pub(crate) fn unflushed(&self) -> Vec<NodeId> {
+        let Some(flush) = &self.leading.transit.flush else { return Vec::new() };
+        self.data_planes.keys().filter(|node| !flush.flushed.contains(node)).copied().collect()
+    }
+
     /// The question is repeated until it is answered.
     pub(super) fn begin_drain(
         &mut self,

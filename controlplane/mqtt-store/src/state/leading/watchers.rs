@@ -68,6 +68,9 @@ impl Partition {
             let Some(output) = self.core.effects.outputs.get_mut(&node) else { continue };
             if let Stage::New(known) = watcher.stage {
                 self.core.floors.iter().for_each(|(heir, floor)| output.push(&Event::Floor(*heir, *floor)));
+                if self.data_planes.get(&node).is_some_and(|it| it.is_unflushed) {
+                    output.push(&Event::Unflushed);
+                }
                 let is_known = known == Some(version);
                 output.push(if is_known { &Event::Listed } else { &Event::Listing });
                 watcher.stage = if is_known { Stage::Listed } else { Stage::Listing(None) };
