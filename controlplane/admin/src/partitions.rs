@@ -71,23 +71,28 @@ pub async fn begin_move(inbox: &InboxHandle, it: PartitionMove) -> Result<Partit
             let causes = "is unknown, down, leaving or full, or lacks the storage role or the tag";
             return Err(invalid(format!("node {to} {causes}")));
         }
-        () => inbox.with_partitions(move |partitions| partitions.order(id, Order::Move { from, to })).await,
-    };
-    let has_begun = inbox.await_partitions(move |partitions| partitions.view_of(id).has_replica_on(to)).await;
-    confirmed(inbox, has_begun).await
+        () => {}
+    }
+    let has_begun = inbox.await_partitions(move |partitions| {
+        let has_begun = partitions.view_of(id).has_replica_on(to);
+        if !has_begun {
+            partitions.order(id, Order::Move { from, to });
+        }
+        has_begun
+    });
+    confirmed(inbox, has_begun.await).await
 }
 
 /// The balancer rests while any partition says so.
 pub async fn set_paused(inbox: &InboxHandle, is_paused: bool) -> Result<Partitions, Reply> {
-    for id in views(inbox).await?.into_iter().map(|view| view.id) {
-        inbox.with_partitions(move |partitions| partitions.order(id, Order::Pause(is_paused))).await;
-    }
+    views(inbox).await?;
     let is_done = inbox.await_partitions(move |partitions| {
-        let mut views =
-            partitions.view().into_iter().filter(|view| !is_paused || view.health != Health::Unavailable);
-        views
-            .next()
-            .is_some_and(|first| [first].into_iter().chain(views).all(|view| view.is_paused == is_paused))
+        let mut views = partitions.view();
+        for view in views.iter().filter(|view| view.is_paused != is_paused) {
+            partitions.order(view.id, Order::Pause(is_paused));
+        }
+        views.retain(|view| !is_paused || view.health != Health::Unavailable);
+        !views.is_empty() && views.iter().all(|view| view.is_paused == is_paused)
     });
     confirmed(inbox, is_done.await).await
 }

@@ -138,7 +138,8 @@ impl<M: Machine> Partitions<M> {
         }
     }
 
-    /// The outcome shows in the [view](Self::view). False: the partition has no leader.
+    /// The outcome shows in the [view](Self::view). Repeat it until then, because a change of leader loses
+    /// it. False: the partition has no leader.
     pub fn order(&mut self, id: PartitionId, order: Order) -> bool {
         let leader = self.shared.peers.leader(id).map(|(node, _)| node);
         leader.map(|node| self.post(node, id, Note::Order(order))).is_some()

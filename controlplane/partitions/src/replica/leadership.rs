@@ -107,7 +107,8 @@ impl<M: Machine> Replica<M> {
     }
 
     pub fn order(&mut self, order: Order) {
-        if let Some(leadership) = self.leadership.as_mut().filter(|it| it.orders.len() < ORDERS_MAX) {
+        let is_new = |orders: &[Order]| orders.len() < ORDERS_MAX && orders.last() != Some(&order);
+        if let Some(leadership) = self.leadership.as_mut().filter(|it| is_new(&it.orders)) {
             leadership.orders.push(order);
             self.is_due = true;
         }

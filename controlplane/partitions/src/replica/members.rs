@@ -101,6 +101,7 @@ impl<M: Machine> Replica<M> {
     /// False: try again later.
     fn obey(&mut self, cx: Context<'_>, order: Order) -> bool {
         match order {
+            Order::Pause(is_paused) if is_paused == self.state.placement.is_paused => true,
             Order::Pause(is_paused) => self.change(Placement { is_paused, ..self.state.placement.clone() }),
             Order::Move { from, to } => self.begin_move(cx, Some(from), Some(to)),
         }

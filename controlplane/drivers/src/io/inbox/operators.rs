@@ -94,10 +94,10 @@ impl InboxHandle {
         self.run(|task| work(task.gateway.partitions())).await
     }
 
-    /// Whether the condition comes true within a few seconds.
+    /// Whether the condition comes true within a few seconds. It may repeat an order each time it is asked.
     pub async fn await_partitions(
         &self,
-        holds: impl Fn(&Partitions<Partition>) -> bool + Clone + Send + 'static,
+        holds: impl Fn(&mut Partitions<Partition>) -> bool + Clone + Send + 'static,
     ) -> bool {
         self.until(move |task| holds(task.gateway.partitions())).await
     }
