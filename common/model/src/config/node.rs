@@ -8,9 +8,9 @@ use super::kind::{
     MINUTE, ms,
 };
 use super::listener::ADDRESS;
-use super::roles::{ROLES, TAGS};
 use super::table::table;
 use super::tls::{ClientCertificates, PEM_FILES, TlsFiles, TlsVersion};
+use crate::roles::{Roles, TAG_BYTES_MAX, TAGS_MAX, check_tag};
 use base::ids::SHARDS_MAX;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -53,6 +53,19 @@ pub(super) const ROOT: &Table = &Table {
     text: &["Where the node runs and keeps its data, and what it does."],
 };
 
+pub(super) const ROLES: Kind = Kind::List {
+    max: Roles::NAMES.len(),
+    allowed: "of \"clients\", \"storage\", \"voter\" and \"bridge\"; a seed has []",
+    is_valid: |name| Roles::NAMES.contains(&name),
+};
+
+const TAGS: Kind = Kind::List {
+    max: TAGS_MAX,
+    allowed: "tags of 1 to 64 letters, digits, \"-\", \"_\" and \".\"",
+    is_valid: |tag| check_tag(tag).is_ok(),
+};
+
+const _: () = assert!(TAG_BYTES_MAX == 64 && TAGS_MAX == 16, "the texts of `tags` say so");
 const _: () = assert!(SHARDS_MAX == 128, "the text of `cores` says so");
 
 table! {

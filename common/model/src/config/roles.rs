@@ -1,48 +1,12 @@
-//! The keys `roles` and `tags`, and the settings that contradict a node's roles.
+//! The settings that contradict a node's roles.
 
 use super::cluster::Discovery;
 use super::consensus::Consensus;
 use super::file::Config;
-use super::kind::Kind;
 use super::listener::Listener;
+use super::node::ROLES;
 use super::reader::Source;
 use super::value::Value;
-use crate::roles::{Roles, TAG_BYTES_MAX, TAGS_MAX, Tags, check_tag};
-use toml::de::DeValue;
-
-pub(super) const ROLES: Kind = Kind::List {
-    max: Roles::NAMES.len(),
-    allowed: "of \"clients\", \"storage\", \"voter\" and \"bridge\"; a seed has []",
-    is_valid: |name| Roles::NAMES.contains(&name),
-};
-
-pub(super) const TAGS: Kind = Kind::List {
-    max: TAGS_MAX,
-    allowed: "tags of 1 to 64 letters, digits, \"-\", \"_\" and \".\"",
-    is_valid: |tag| check_tag(tag).is_ok(),
-};
-
-const _: () = assert!(TAG_BYTES_MAX == 64 && TAGS_MAX == 16, "the texts of `tags` say so");
-
-impl Value for Roles {
-    fn read(value: &DeValue<'_>, kind: &Kind) -> Option<Self> {
-        Self::from_names(<Vec<String>>::read(value, kind)?.iter().map(String::as_str))
-    }
-
-    fn show(&self, _: &Kind) -> String {
-        format!("{:?}", self.names().collect::<Vec<_>>())
-    }
-}
-
-impl Value for Tags {
-    fn read(value: &DeValue<'_>, kind: &Kind) -> Option<Self> {
-        Self::new(<Vec<String>>::read(value, kind)?).ok()
-    }
-
-    fn show(&self, _: &Kind) -> String {
-        format!("{:?}", self.iter().collect::<Vec<_>>())
-    }
-}
 
 impl Config {
     /// Whether the node runs a bridge process.
@@ -86,6 +50,7 @@ pub(super) fn check(config: &Config, source: &Source<'_>) {
 mod tests {
     use super::*;
     use crate::config::{Applies, changes};
+    use crate::roles::{Roles, Tags};
     use std::path::Path;
 
     const CLUSTER: &str = "cluster = { discovery = \"multicast\", key_file = \"k\" }";

@@ -3,6 +3,7 @@
 use super::cores::Cores;
 use super::kind::{FILES_MAX, Kind};
 use super::units::{Bytes, Time, size, time};
+use crate::roles::{Roles, Tags};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -51,6 +52,26 @@ impl Value for u64 {
 
     fn show(&self, _: &Kind) -> String {
         Bytes(*self).to_string()
+    }
+}
+
+impl Value for Roles {
+    fn read(value: &DeValue<'_>, kind: &Kind) -> Option<Self> {
+        Self::from_names(<Vec<String>>::read(value, kind)?.iter().map(String::as_str))
+    }
+
+    fn show(&self, _: &Kind) -> String {
+        format!("{:?}", self.names().collect::<Vec<_>>())
+    }
+}
+
+impl Value for Tags {
+    fn read(value: &DeValue<'_>, kind: &Kind) -> Option<Self> {
+        Self::new(<Vec<String>>::read(value, kind)?).ok()
+    }
+
+    fn show(&self, _: &Kind) -> String {
+        format!("{:?}", self.iter().collect::<Vec<_>>())
     }
 }
 

@@ -232,6 +232,11 @@ mod tests {
         Peer { node: NodeId([node; 16]), epoch: BootEpoch(epoch), relay: "127.0.0.1:1".into() }
     }
 
+    /// Below 256 it is that of [`peer`].
+    fn id(n: usize) -> NodeId {
+        NodeId(std::array::from_fn(|at| if at == 1 { n + n / 256 } else { n } as u8))
+    }
+
     #[test]
     fn sets_list_their_members_in_order() {
         let mut set = NodeSet::EMPTY;
@@ -250,7 +255,22 @@ mod tests {
         nodes.replace(&[peer(1, 1), peer(2, 1)]);
         nodes.replace(&[peer(2, 1)]);
         nodes.watch(&[peer(1, 1)]);
-        let id = |n: usize| NodeId(std::array::from_fn(|at| if at == 1 { n + n / 256 } else { n } as u8));
+        for node in 0..=NODES_MAX {
+            nodes.index(id(node));
+        }
+        assert_eq!((nodes.known(NodeId([1; 16])), nodes.known(NodeId([2; 16]))), (Some(0), Some(1)));
+        assert_eq!(nodes.live().iter().collect::<Vec<_>>(), [1]);
+        assert_eq!(nodes.connected().iter().collect::<Vec<_>>(), [0, 1]);
+    }
+
+    #[test]
+    fn an_index_stays_while_nodes_come_and_go() {
+        let mut nodes = Nodes::default();
+        nodes.replace(&[peer(1, 1), peer(2, 1)]);
+        nodes.replace(&[peer(2, 5)]);
+        assert_eq!(nodes.live().iter().collect::<Vec<_>>(), [1]);
+        assert_eq!(nodes.get(1).unwrap().epoch, BootEpoch(5));
+        assert_eq!(nodes.known(NodeId([1; 16])), Some(0));
         for node in 0..NODES_MAX {
             nodes.index(id(node));
         }
