@@ -602,7 +602,7 @@ impl Swim {
             }
             if before.is_none() && !self.windows.contains_key(&identity.node) {
                 self.ungreeted.insert((now, identity.node, 0));
-                let soon = now + calls::GREETING_PAUSE;
+                let soon = now + GREETING_PAUSE;
                 self.greet_at = Some(self.greet_at.map_or(now, |at| at.min(soon)));
             }
             let member = Member { identity: identity.clone(), state, since: now };
@@ -650,3 +650,4 @@ const SUSPICIONS_MAX: u32 = 4;
 const JOIN_PAUSE_MIN: Duration = Duration::from_millis(500);
 /// ... down to this.
 const JOIN_PAUSE_MAX: Duration = Duration::from_secs(5);
+const GREETING_PAUSE: Duration = Duration::from_millis(50);

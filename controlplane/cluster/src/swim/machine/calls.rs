@@ -1,6 +1,6 @@
 //! Packets that this node sends beside foca's own: to seeds, to new members and to suspects.
 
-use super::{JOIN_PAUSE_MAX, JOIN_PAUSE_MIN, Swim};
+use super::{GREETING_PAUSE, JOIN_PAUSE_MAX, JOIN_PAUSE_MIN, Swim};
 use crate::swim::identity::Identity;
 use crate::swim::member::{Member, State};
 use base::backoff::Backoff;
@@ -68,7 +68,6 @@ impl Swim {
 
 /// Greetings at a time. Their answers are full packets, which must fit the socket's buffer.
 const GREETINGS_MAX: usize = 16;
-pub(super) const GREETING_PAUSE: Duration = Duration::from_millis(50);
 const GREETING_RETRY: Duration = Duration::from_millis(500);
 const GREETING_TRIES: u8 = 4;
 /// Up to so many other members, all notify a suspect.
