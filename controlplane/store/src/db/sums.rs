@@ -6,8 +6,8 @@
 use crate::db::engine::{Engine, EngineError, Place, Write};
 use crate::db::tombstones::Tombstones;
 use crate::record::{Object, place};
+use crate::replica::announcement::Stamps;
 use crate::replica::hashtree::{Digest, FINGERPRINT_BYTES, HashTree, TreeKey, bucket_of, shard_of};
-use crate::replica::horizon::Stamps;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 

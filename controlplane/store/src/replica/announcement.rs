@@ -9,10 +9,13 @@
 //! size. So a brief message has a digest of the lists, and only the receiver's own entries.
 
 use crate::hlc::Hlc;
-use crate::replica::horizon::{Stamps, put_stamps, read_stamps};
+use crate::replica::hashtree::SHARDS;
 use base::binary::{Reader, RecordError, require};
 use base::ids::{NODES_MAX, NodeId};
 use std::collections::BTreeMap;
+
+/// One stamp a shard.
+pub type Stamps = [Hlc; SHARDS];
 
 /// The stamps that nodes announce to each other.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -107,6 +110,18 @@ impl Received {
         let announcement = Announcement { marks, horizons, members, forgotten };
         Ok(Self { announcement, digest, wants_answer: kind == ASKING })
     }
+}
+
+pub(super) fn put_stamps(out: &mut Vec<u8>, stamps: &Stamps) {
+    stamps.iter().for_each(|stamp| out.extend_from_slice(&stamp.0.to_le_bytes()));
+}
+
+pub(super) fn read_stamps(reader: &mut Reader<'_>) -> Result<Stamps, RecordError> {
+    let mut stamps = [Hlc::default(); SHARDS];
+    for stamp in &mut stamps {
+        *stamp = Hlc(reader.u64()?);
+    }
+    Ok(stamps)
 }
 
 pub(super) fn put_nodes(out: &mut Vec<u8>, nodes: &BTreeMap<NodeId, Hlc>) {

@@ -13,8 +13,9 @@
 
 use crate::hlc::Hlc;
 use crate::record::Place;
+use crate::replica::announcement::Stamps;
 use crate::replica::hashtree::{SHARD_BUCKETS, SHARDS, bucket_of, shard_of};
-use crate::replica::horizon::{Stale, Stamps};
+use crate::replica::horizon::Stale;
 use crate::replica::message::{
     Body, Message, RECORDS_BYTES_MAX, RECORDS_MAX, ROWS_MAX, Refusal, Row, Short, State, short,
 };

@@ -27,15 +27,14 @@
 //! does not.
 
 use crate::hlc::Hlc;
-use crate::replica::announcement::{Announcement, Encoded, Received, put_nodes, read_nodes};
+use crate::replica::announcement::{
+    Announcement, Encoded, Received, Stamps, put_nodes, put_stamps, read_nodes, read_stamps,
+};
 use crate::replica::hashtree::SHARDS;
 use base::binary::{Reader, RecordError, require, sealed, unsealed};
 use base::ids::{NODES_MAX, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-
-/// One stamp a shard.
-pub type Stamps = [Hlc; SHARDS];
 
 #[derive(Clone, Debug)]
 pub struct Horizon {
@@ -538,18 +537,6 @@ impl Kept {
         let shared = Announcement { marks, horizons, members, forgotten };
         Ok(Self { promise, shared, held_until, fresh, unseen, counter })
     }
-}
-
-pub(super) fn put_stamps(out: &mut Vec<u8>, stamps: &Stamps) {
-    stamps.iter().for_each(|stamp| out.extend_from_slice(&stamp.0.to_le_bytes()));
-}
-
-pub(super) fn read_stamps(reader: &mut Reader<'_>) -> Result<Stamps, RecordError> {
-    let mut stamps = [Hlc::default(); SHARDS];
-    for stamp in &mut stamps {
-        *stamp = Hlc(reader.u64()?);
-    }
-    Ok(stamps)
 }
 
 /// "SBF" and the version of the form.

@@ -5,8 +5,8 @@
 
 use crate::hlc::Hlc;
 use crate::record::{Place, RECORD_BYTES_MAX};
+use crate::replica::announcement::{Stamps, put_stamps, read_stamps};
 use crate::replica::hashtree::{FINGERPRINT_BYTES, SHARD_BUCKETS, SHARDS, Sum};
-use crate::replica::horizon::{Stamps, put_stamps, read_stamps};
 use base::binary::{Reader, RecordError, require};
 
 /// The first half of a sum: enough to compare by.

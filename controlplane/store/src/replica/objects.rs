@@ -2,8 +2,9 @@
 
 use crate::hlc::Hlc;
 use crate::record::Place;
+use crate::replica::announcement::Stamps;
 use crate::replica::hashtree::{HashTree, Sum};
-use crate::replica::horizon::{Stale, Stamps};
+use crate::replica::horizon::Stale;
 use crate::replica::message::State;
 use std::ops::ControlFlow;
 
