@@ -31,7 +31,7 @@ use crate::replica::announcement::{
     Announcement, Encoded, Received, Stamps, put_nodes, put_stamps, read_nodes, read_stamps,
 };
 use crate::replica::hashtree::SHARDS;
-use base::binary::{Reader, RecordError, require, sealed, unsealed};
+use base::binary::{RecordError, require, sealed, unsealed};
 use base::ids::{NODES_MAX, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

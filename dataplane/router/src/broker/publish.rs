@@ -409,7 +409,12 @@ pub(super) struct Remote {
 impl Remote {
     #[inline(always)]
     pub fn of(realm: RealmIndex, resolved: &Resolved) -> Self {
-        Self { realm, shards: resolved.shards, nodes: resolved.nodes, subscription: resolved.subscription }
+        Self {
+            realm,
+            shards: resolved.shards,
+            nodes: resolved.nodes.get(),
+            subscription: resolved.subscription,
+        }
     }
 
     /// Those to which a forwarded publication is passed on.

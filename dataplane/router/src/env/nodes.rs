@@ -94,6 +94,30 @@ impl NodeSet {
     }
 }
 
+/// A [`NodeSet`] for tables that must fit the CPU's cache. Only indexes from 64 on make it allocate.
+#[derive(PartialEq, Eq, Default, Debug)]
+pub struct SmallNodeSet {
+    first_word: u64,
+    whole: Option<Box<NodeSet>>,
+}
+
+impl SmallNodeSet {
+    pub fn new(set: NodeSet) -> Self {
+        Self { first_word: set.0[0], whole: set.0[1..].iter().any(|word| *word != 0).then(|| set.into()) }
+    }
+
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.first_word == 0 && self.whole.is_none()
+    }
+
+    #[inline]
+    pub fn get(&self) -> NodeSet {
+        let small = || NodeSet(std::array::from_fn(|word| if word == 0 { self.first_word } else { 0 }));
+        self.whole.as_deref().map_or_else(small, |whole| *whole)
+    }
+}
+
 /// All nodes that have an index.
 #[derive(Debug, Default)]
 pub struct Nodes {
@@ -247,6 +271,16 @@ mod tests {
         assert_eq!((set.only(), NodeSet::EMPTY.only()), (None, None));
         [0, 255].iter().for_each(|node| set.remove(*node));
         assert_eq!(set.only(), Some(64));
+    }
+
+    #[test]
+    fn a_small_set_has_the_same_members() {
+        for members in [&[][..], &[0, 63], &[64], &[1, 511]] {
+            let mut set = NodeSet::EMPTY;
+            members.iter().for_each(|node| set.insert(*node));
+            let small = SmallNodeSet::new(set);
+            assert_eq!((small.get(), small.is_empty()), (set, members.is_empty()));
+        }
     }
 
     #[test]

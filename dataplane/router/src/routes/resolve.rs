@@ -9,7 +9,7 @@
 //! Invariants: this shard's own routes come only from its local tables; an overlay update is ignored only if
 //! the snapshot in use covers its claim or change; only live nodes are returned.
 
-use crate::env::nodes::{NodeSet, Nodes};
+use crate::env::nodes::{NodeSet, Nodes, SmallNodeSet};
 use crate::routes::groups::GroupId;
 use crate::routes::overlay::{Overlay, Source, Sources, Updates};
 use crate::routes::precedence::{Precedence, precedence};
@@ -213,7 +213,7 @@ pub struct Resolved {
     pub(crate) has_persistent: bool,
     pub shards: ShardSet,
     /// Other live nodes with subscribers.
-    pub nodes: NodeSet,
+    pub nodes: SmallNodeSet,
     /// Number of nodes with subscribers that are down.
     pub(crate) nodes_down: u16,
     /// The id of exact subscriptions to this topic if there are such nodes, else 0.
@@ -275,7 +275,7 @@ pub(crate) fn resolve_topic(realm: &Realm, folded: &Folded, me: ShardId, uri: &s
         has_history,
         needs_stamp,
         shards: shards.without(me),
-        nodes,
+        nodes: SmallNodeSet::new(nodes),
         nodes_down,
         subscription: if nodes.is_empty() { 0 } else { exact() },
         groups: realm.groups.matching(uri),
@@ -490,7 +490,7 @@ mod tests {
         }
 
         fn nodes_of(&self, realm: &Realm, uri: &str) -> Vec<u16> {
-            resolve_topic(realm, &self.folded, ME, uri).nodes.iter().collect()
+            resolve_topic(realm, &self.folded, ME, uri).nodes.get().iter().collect()
         }
     }
 

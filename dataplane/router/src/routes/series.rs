@@ -74,7 +74,7 @@ impl Resolved {
     #[inline(always)]
     fn is_like(&self, other: &Self) -> bool {
         self.topics.iter().eq(&other.topics)
-            && (self.shards, self.nodes, self.nodes_down) == (other.shards, other.nodes, other.nodes_down)
+            && (self.shards, &self.nodes, self.nodes_down) == (other.shards, &other.nodes, other.nodes_down)
             && [self, other].iter().all(|it| it.is_plain() && !it.has_persistent)
     }
 }
