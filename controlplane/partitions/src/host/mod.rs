@@ -72,7 +72,7 @@ impl Shared {
     }
 }
 
-/// What a node without replicas must remember too: the sets, the forgotten nodes and the tenants.
+/// The sets, the forgotten nodes and the tenants. Every node stores these, even one without replicas.
 type NodeRecord = (Sets, BTreeSet<NodeId>, Option<Tenants>);
 const NODE_RECORD: ReplicaId = ReplicaId(0);
 

@@ -27,7 +27,7 @@ impl<M: Machine> Partitions<M> {
         self.sets.get(&id.set()).map_or("", String::as_str)
     }
 
-    /// As they were [set](Self::set_tenants) last, perhaps in an earlier run.
+    /// The table that [`Self::set_tenants`] has stored. It survives a restart.
     pub fn tenants(&self) -> Option<&Tenants> {
         self.tenants.as_ref()
     }

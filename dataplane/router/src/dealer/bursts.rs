@@ -14,7 +14,7 @@ use codec::wamp::{Plain, Serializer};
 use identity::Slot;
 use model::metrics::Counter;
 
-/// What the calls of a burst have in common.
+/// The caller and the procedure of a burst of calls.
 #[derive(Clone, Copy)]
 pub struct Calls<'a> {
     pub owner: Owner,

@@ -12,7 +12,7 @@ use codec::wamp::{BURST_MAX, Plain, Serializer};
 use model::metrics::Counter;
 use model::relay::{Frame, Kind};
 
-/// What the messages of a burst have in common: realm or caller, serializer, and the parts of their payloads.
+/// Messages form a burst if they agree in realm or caller, in serializer, and in having args and kwargs.
 type Form<T = RealmId> = (T, Serializer, bool, bool);
 
 /// How many items at the start of a batch belong together, and how many of those were handled. The others
