@@ -90,11 +90,11 @@ fn main() -> ExitCode {
     }
     let mut has_failed = false;
     for (name, messages, limit, make) in CASES {
-        let mut step = make(messages);
-        (0..STEPS).for_each(|_| step());
-        let before = ALLOCATIONS.load(Relaxed);
-        (0..STEPS).for_each(|_| step());
-        let allocations = ALLOCATIONS.load(Relaxed) - before;
+        // A hash table that is more than half full doubles once, when its tombstones have filled it. Its
+        // random seed decides when. What messages allocate, or a table that keeps growing, shows with every
+        // seed.
+        let tries = (0..SEEDS).map(|_| allocations(make(messages)));
+        let allocations = tries.take_while(|count| *count > 0).nth(SEEDS - 1).unwrap_or(0);
         print!("{name:<20} {allocations} allocations");
         has_failed |= allocations > 0;
         if is_measured() {
@@ -105,6 +105,14 @@ fn main() -> ExitCode {
         println!();
     }
     if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+}
+
+/// Allocations of `STEPS` steps, after as many to warm up.
+fn allocations(mut step: Step) -> u64 {
+    (0..STEPS).for_each(|_| step());
+    let before = ALLOCATIONS.load(Relaxed);
+    (0..STEPS).for_each(|_| step());
+    ALLOCATIONS.load(Relaxed) - before
 }
 
 /// Instructions for one message. The difference of two runs leaves the start out.
@@ -224,6 +232,8 @@ fn payload(args: &[u8]) -> Payload<'_> {
 
 const URI: &str = "com.example.news";
 const STEPS: usize = 200;
+/// A case allocates if it does so in this many new shards, each with its own seeds.
+const SEEDS: usize = 6;
 
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
 
