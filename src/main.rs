@@ -144,7 +144,10 @@ fn check_file(options: &Options, elsewhere: bool) -> Result<ExitCode, cli::Error
     if failed {
         return Ok(ExitCode::from(status::BAD_CONFIG));
     }
-    println!("{}: no mistake found", options.name());
+    match options.json {
+        true => println!("{:#}", serde_json::json!({ "file": options.name(), "valid": true })),
+        false => println!("{}: no mistake found", options.name()),
+    }
     Ok(ExitCode::SUCCESS)
 }
 

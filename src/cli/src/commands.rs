@@ -1,44 +1,38 @@
 //! The commands that speak to a running node over its admin endpoint, and their plain text output.
 
+mod admin;
 pub mod apis;
 pub mod backup;
 pub mod changes;
 pub mod cluster;
 pub mod consensus;
-mod orders;
+pub mod contexts;
+pub mod orders;
 pub mod partitions;
 pub mod rebalance;
 pub mod sessions;
 mod top;
 
+pub use admin::Admin;
 pub use orders::{Show, Wanted, order};
 pub use top::top;
 
-use blake3::Hash;
-use http::{Method, header};
-use http_client::{BodyError, Connection, SendError, Tls};
-use local::admin::{LONG_ORDER_MAX, OPERATOR_FILE};
+use admin::{call, send, show};
 use local::security_files;
 use model::config::{Config, RealmConfig};
 use model::process::chain;
 use model::roles::Roles;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use procedures::table::{ListRealms, LoadSecurity, PutRealm, ReloadConfig, RemoveRealm, ShowStatus};
+use procedures::Procedure;
+use procedures::table::{ListRealms, LoadSecurity, PutRealm, RemoveRealm, ShowStatus};
 use procedures::types::{RealmChange, RealmSettings, Status};
-use procedures::{Passed, Procedure, Request};
-use serde::de::DeserializeOwned;
+use serde::Serialize;
 use serde_json::{Value, json};
 use std::error::Error;
 use std::fmt::Write as _;
 use std::io::{self, Write};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 use store::db;
-use store::lock::{ADMIN_FILE, CONTROL_LOCK, DATA_LOCK, is_held};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
-use uuid::Uuid;
 
 /// The text that a command prints at its end.
 pub type Output = Result<String, OperatorError>;
@@ -46,14 +40,12 @@ pub type Output = Result<String, OperatorError>;
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum OperatorError {
-    #[error(
-        "no node answers on {address} ({source}); is it running, and with this --config? see `signalbox run`"
-    )]
-    NoNode { address: SocketAddr, source: io::Error },
+    #[error("no node answers on {address} ({source}); {advice}")]
+    NoNode { address: String, source: io::Error, advice: &'static str },
     #[error("the control plane of {folder} is away; the data plane serves its clients. Start the node again")]
     DataPlaneAlone { folder: String },
     #[error("what answers on {address} is not a Signalbox node: {reason}")]
-    NotANode { address: SocketAddr, reason: String },
+    NotANode { address: String, reason: String },
     #[error("{0}")]
     Refused(String),
     #[error("cannot write standard output: {0}")]
@@ -61,42 +53,57 @@ pub enum OperatorError {
 }
 
 /// `signalbox status`
-pub fn status(config: &Config) -> Output {
-    call(config, ShowStatus {}).map(show_status)
+pub fn status(admin: &Admin) -> Output {
+    show(admin, ShowStatus {}, show_status)
 }
 
 /// `signalbox realm add`
-pub fn realm_add(config: &Config, realm: crate::grammar::RealmArgs) -> Output {
+pub fn realm_add(admin: &Admin, realm: crate::grammar::RealmArgs) -> Output {
     let realm = RealmConfig::try_from(realm).map_err(|error| OperatorError::Refused(error.to_string()))?;
     let settings = json!(RealmSettings::from(&realm));
-    call(config, PutRealm { realm: realm.name, settings }).map(|change| changed("added", change))
+    show(admin, PutRealm { realm: realm.name, settings }, |change| changed("added", change))
 }
 
 /// `signalbox realm load`
-pub fn realm_load(config: &Config, files: &[PathBuf]) -> Output {
-    let realms = security_files::read(files, config).map_err(refused)?.into_iter().map(|one| one.realm);
-    let loaded = call(config, LoadSecurity { realms: realms.collect() })?;
-    Ok(format!("realms loaded: {}, objects changed: {}\n", loaded.realms, loaded.changed))
+pub fn realm_load(admin: &Admin, files: &[PathBuf]) -> Output {
+    let realms =
+        security_files::read(files, &admin.config).map_err(refused)?.into_iter().map(|one| one.realm);
+    show(admin, LoadSecurity { realms: realms.collect() }, |loaded| {
+        format!("realms loaded: {}, objects changed: {}\n", loaded.realms, loaded.changed)
+    })
 }
 
 /// `signalbox realm list`
-pub fn realm_list(config: &Config, json: bool) -> Output {
-    let realms = &send(config, ListRealms::default().request())?["realms"];
+pub fn realm_list(admin: &Admin) -> Output {
+    let realms = &send(admin, ListRealms::default().request())?["realms"];
     let is_set = |key: &str| realms.as_array().is_some_and(|all| all.iter().any(|it| !it[key].is_null()));
     let columns: Vec<_> =
         REALMS.iter().chain(TRAFFIC.iter().filter(|(_, key)| is_set(key))).copied().collect();
-    Ok(if json { format!("{realms:#}\n") } else { table(&columns, realms) })
+    Ok(admin.output(realms, || table(&columns, realms)))
 }
 
 /// `signalbox realm remove`
-pub fn realm_remove(config: &Config, realm: String) -> Output {
-    call(config, RemoveRealm { realm, force: None }).map(|change| changed("removed", change))
+pub fn realm_remove(admin: &Admin, realm: String) -> Output {
+    show(admin, RemoveRealm { realm, force: None }, |change| changed("removed", change))
 }
 
 /// `signalbox store reset`: for a node that is stopped.
-pub fn store_reset(config: &Config) -> Output {
+pub fn store_reset(config: &Config, json: bool) -> Output {
     let aside = db::reset::reset(&config.data_dir, SystemTime::now()).map_err(refused)?;
-    Ok(format!("the store is now {}; the next start makes a new one\n", aside.display()))
+    let aside = aside.display().to_string();
+    let text = || format!("the store is now {aside}; the next start makes a new one\n");
+    Ok(output(json, &json!({ "old_store": aside }), text))
+}
+
+/// `signalbox version`
+pub fn version(json: bool) -> String {
+    let version = env!("CARGO_PKG_VERSION");
+    output(json, &json!({ "version": version }), || format!("signalbox {version}\n"))
+}
+
+/// A result as JSON, or else as text.
+pub fn output(json: bool, value: &impl Serialize, text: impl FnOnce() -> String) -> String {
+    if json { format!("{:#}\n", json!(value)) } else { text() }
 }
 
 pub fn refused(error: impl Error) -> OperatorError {
@@ -208,155 +215,6 @@ fn show_bytes(bytes: u64) -> String {
     }
 }
 
-/// A value as a part of a path or query. Node ids stay as they are, for the audit log.
-fn escaped(value: &Value) -> String {
-    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'_').remove(b'~');
-    let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    let is_id = Uuid::try_parse(&text).is_ok() && text.bytes().all(|c| c == b'-' || c.is_ascii_hexdigit());
-    if is_id { text } else { utf8_percent_encode(&text, ESCAPED).to_string() }
-}
-
-/// One request to a route of the table.
-fn call<P: Procedure<Result: DeserializeOwned>>(
-    config: &Config,
-    endpoint: P,
-) -> Result<P::Result, OperatorError> {
-    serde_json::from_value(send(config, endpoint.request())?).map_err(|error| not_a_node(config, error))
-}
-
-fn not_a_node(config: &Config, reason: impl ToString) -> OperatorError {
-    OperatorError::NotANode { address: admin_address(config), reason: reason.to_string() }
-}
-
-/// Method, path and body.
-fn http_request(Request { declaration, args, kwargs }: Request) -> (&'static str, String, String) {
-    let (route, mut args) = (&declaration.routes[0], args.into_iter());
-    let (layout, mut path) = (declaration.layout(route), route.path.to_owned());
-    for (part, value) in layout.path.iter().zip(&mut args) {
-        path = path.replace(&format!("{{{}}}", part.name), &escaped(&value));
-    }
-    let fields: Value = match layout.passed {
-        Passed::Nothing => return (route.method, path, String::new()),
-        Passed::Body => args.next().unwrap_or_default(),
-        Passed::Positional => layout.rest.iter().map(|it| it.name).zip(args).collect(),
-        Passed::Keywords => kwargs.into(),
-    };
-    if layout.has_body {
-        return (route.method, path, fields.as_str().map_or_else(|| fields.to_string(), str::to_owned));
-    }
-    for (at, (key, value)) in fields.as_object().into_iter().flatten().enumerate() {
-        let _ = write!(path, "{}{key}={}", if at == 0 { '?' } else { '&' }, escaped(value));
-    }
-    (route.method, path, String::new())
-}
-
-fn send(config: &Config, request: Request) -> Result<Value, OperatorError> {
-    let (address, (method, path, body)) = (admin_address(config), http_request(request));
-    let trusted = local::tls::trusted(config, runs(config, CONTROL_LOCK));
-    let answer = trusted.and_then(|trusted| {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(exchange(address, trusted, (method, &path), token(config), &body))
-    });
-    let (status, body) = answer.map_err(|source| match source.kind() {
-        io::ErrorKind::InvalidData => not_a_node(config, source),
-        _ if runs(config, DATA_LOCK) && !runs(config, CONTROL_LOCK) => {
-            OperatorError::DataPlaneAlone { folder: config.data_dir.display().to_string() }
-        }
-        _ => OperatorError::NoNode { address, source },
-    })?;
-    let value: Value = serde_json::from_slice(&body).map_err(|error| not_a_node(config, error))?;
-    match (status, value["error"].as_str()) {
-        (200..=299, _) => Ok(value),
-        (401, Some(error)) => Err(OperatorError::Refused(format!(
-            "{error}. Run this as the user that runs the node, who can read {}, or put a token into \
-             {TOKEN_VARIABLE}",
-            config.data_dir.join(OPERATOR_FILE).display()
-        ))),
-        (_, Some(error)) => Err(OperatorError::Refused(error.to_owned())),
-        (status, None) => Err(not_a_node(config, format!("HTTP status {status}"))),
-    }
-}
-
-/// Whether a plane of the node on this data folder runs, as far as this user may know.
-fn runs(config: &Config, lock: &str) -> bool {
-    is_held(&config.data_dir.join(lock)).unwrap_or(false)
-}
-
-/// The admin address noted in the data folder: the configured one may have changed since the start, or have
-/// port 0.
-fn admin_address(config: &Config) -> SocketAddr {
-    let mut address = config.admin.address;
-    if runs(config, CONTROL_LOCK)
-        && let Ok(text) = std::fs::read_to_string(config.data_dir.join(ADMIN_FILE))
-        && let Ok(noted) = text.trim().parse()
-    {
-        address = noted;
-    }
-    if address.ip().is_unspecified() {
-        let loopback =
-            if address.is_ipv4() { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { IpAddr::V6(Ipv6Addr::LOCALHOST) };
-        address.set_ip(loopback);
-    }
-    address
-}
-
-/// A bearer token: the one that the environment gives, or the operator's, if this user may read it.
-fn token(config: &Config) -> Option<String> {
-    let of_node = || std::fs::read_to_string(config.data_dir.join(OPERATOR_FILE)).ok();
-    let token = std::env::var(TOKEN_VARIABLE).ok().or_else(of_node).unwrap_or_default();
-    let token = token.trim();
-    let is_plain = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
-    is_plain.then(|| format!("Bearer {token}"))
-}
-
-/// Status and body of the answer. `trusted`: the fingerprints of the endpoint; none: it does not encrypt.
-///
-/// # Errors
-/// `InvalidData` if the other end is no node.
-async fn exchange(
-    address: SocketAddr,
-    trusted: Vec<Hash>,
-    (method, path): (&str, &str),
-    token: Option<String>,
-    body: &str,
-) -> io::Result<(u16, Vec<u8>)> {
-    let method = method.parse::<Method>().map_err(io::Error::other)?;
-    let mut request = http_client::request(method, &address.to_string(), path)
-        .header(header::CONNECTION, "close")
-        .header(header::CONTENT_TYPE, "application/json")
-        .header(header::CONTENT_LENGTH, body.len());
-    if let Some(token) = token {
-        request = request.header(header::AUTHORIZATION, token);
-    }
-    let request = request.body(body.to_owned().into()).map_err(io::Error::other)?;
-    let stream = timeout(CONNECT_MAX, TcpStream::connect(address)).await??;
-    let tls = (!trusted.is_empty()).then(|| Tls::pinned(trusted));
-    let answer = async {
-        let mut connection = Connection::open(stream, &address.ip().to_string(), tls.as_ref()).await?;
-        let response = connection.send(request).await.map_err(unanswered)?;
-        match response.body.read(ANSWER_BYTES_MAX).await {
-            Ok(body) => Ok((response.status.as_u16(), body)),
-            Err(BodyError::TooLong) => Err(invalid("the answer is too long")),
-            Err(BodyError::Broken(_)) => Err(invalid("the answer was cut short")),
-        }
-    };
-    let is_long =
-        [LoadSecurity::declaration(), ReloadConfig::declaration()].iter().any(|it| it.routes[0].path == path);
-    timeout(if is_long { LONG_ORDER_MAX } else { ANSWER_MAX }, answer).await?
-}
-
-fn unanswered(error: SendError) -> io::Error {
-    match error.source().and_then(|source| source.downcast_ref::<io::Error>()) {
-        Some(source) => io::Error::new(source.kind(), source.to_string()),
-        None if error.is_parse() => invalid("the answer is not HTTP/1"),
-        None => invalid("the answer has no head"),
-    }
-}
-
-fn invalid(reason: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, reason)
-}
-
 const REALMS: &[(&str, &str)] = &[
     ("REALM", "name"),
     ("DEGREE", "degree"),
@@ -369,56 +227,10 @@ const REALMS: &[(&str, &str)] = &[
 const TRAFFIC: &[(&str, &str)] = &[("NODE TAG", "node_tag"), ("PREFER LOCAL", "prefer_local")];
 /// The realm of the default configuration.
 pub const DEFAULT_REALM: &str = "realm1";
-/// The environment variable with a token for commands.
-const TOKEN_VARIABLE: &str = "SIGNALBOX_TOKEN";
-const CONNECT_MAX: Duration = Duration::from_secs(3);
-/// Longer than the node takes to end many sessions.
-const ANSWER_MAX: Duration = Duration::from_secs(65);
-const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::net::TcpListener;
-
-    /// Asks a server that sends these bytes and closes.
-    async fn parse(answer: &'static [u8]) -> io::Result<(u16, Vec<u8>)> {
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let address = listener.local_addr()?;
-        tokio::spawn(async move {
-            let (mut stream, mut head) = (listener.accept().await?.0, Vec::new());
-            while !head.ends_with(b"\r\n\r\n") {
-                head.push(stream.read_u8().await?);
-            }
-            stream.write_all(answer).await
-        });
-        exchange(address, vec![], ("GET", "/status"), None, "").await
-    }
-
-    #[tokio::test]
-    async fn an_answer_is_taken_apart() {
-        let answer = b"HTTP/1.1 404 Not Found\r\nContent-Length: 2\r\n\r\n{}";
-        assert_eq!(parse(answer).await.unwrap(), (404, b"{}".to_vec()));
-        for bad in [
-            &b""[..],
-            b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n{}",
-            b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n{}",
-            b"SSH-2.0\r\n\r\n",
-            b"HTTP/1.1 x\r\n\r\n",
-            b"HTTP/1.1 200 OK\r\nnonsense\r\n\r\n",
-        ] {
-            let kind = parse(bad).await.unwrap_err().kind();
-            assert_eq!(kind, io::ErrorKind::InvalidData, "{}", String::from_utf8_lossy(bad));
-        }
-    }
-
-    #[test]
-    fn any_name_fits_a_path() {
-        let (method, path, _) =
-            http_request(RemoveRealm { realm: "a.b/é".into(), force: Some(false.into()) }.request());
-        assert_eq!((method, path.as_str()), ("DELETE", "/realms/a%2Eb%2F%C3%A9?force=false"));
-    }
 
     #[test]
     fn a_table_lines_up() {
@@ -446,7 +258,7 @@ mod tests {
         let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let mut config = Config::default();
         config.admin.address = port;
-        let error = status(&config).unwrap_err();
+        let error = status(&Admin::new(config, Default::default(), false, true)).unwrap_err();
         assert!(error.to_string().contains("no node answers on 127.0.0.1:"), "{error}");
     }
 }

@@ -1,31 +1,30 @@
-//! The command line, and loading the configuration.
+//! The command line.
 
 mod api;
 mod consensus;
+mod context;
 mod coordination;
+mod login;
+mod options;
 mod partition;
 mod realm_settings;
 mod secret;
 mod security;
 mod webhook;
 
+pub use options::{Error, Options};
 pub use secret::Secret;
 pub use security::{
-    ApiKeyCommand, GrantCommand, GroupCommand, SessionCommand, SourceCommand, TicketCommand, TokenCommand,
-    UserCommand, realm_secure, realm_show,
+    ApiKeyCommand, GrantCommand, GroupCommand, InRealm, SessionCommand, SourceCommand, TicketCommand,
+    TokenCommand, UserCommand, realm_secure, realm_show,
 };
 
-use base::ids::{Match, SHARDS_MAX};
-use base::text;
+use base::ids::Match;
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use model::config::{Config, ConfigErrors, Cores, RealmConfig, Remark};
+use model::config::RealmConfig;
 use model::history::History;
 use model::rules::{Rules, RulesError, Traffic};
 use model::snapshot::Anonymous;
-use std::borrow::Cow;
-use std::ffi::OsString;
-use std::fs::File;
-use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 /// A masterless, clustered application router: WAMP clients call procedures and publish events.
@@ -37,20 +36,6 @@ pub struct Cli {
     /// Without a command: run.
     #[command(subcommand)]
     pub command: Option<Command>,
-}
-
-/// Options for every command.
-#[derive(Clone, Debug, Args)]
-pub struct Options {
-    /// Configuration file; without one, the embedded default (see `config default`)
-    #[arg(short, long, value_name = "FILE", global = true)]
-    pub config: Option<PathBuf>,
-    /// Instead of the configuration's data_dir
-    #[arg(long, value_name = "DIR", global = true)]
-    pub data_dir: Option<PathBuf>,
-    /// Instead of the configuration's cores: "auto", or CPUs such as "0-3,6"
-    #[arg(long, value_name = "CPUS", global = true, value_parser = cores)]
-    pub cores: Option<Cores>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -66,6 +51,9 @@ pub enum Command {
     /// Check a configuration file, or print the default
     #[command(subcommand)]
     Config(ConfigCommand),
+    /// Keep the addresses and credentials of nodes under names
+    #[command(subcommand)]
+    Context(context::ContextCommand),
     /// Show what the running node does
     Status,
     /// Show a live table of the cores of the running node, and the nodes of its cluster
@@ -179,18 +167,9 @@ pub enum RealmCommand {
     /// is usable at once and survives restarts
     Add(RealmArgs),
     /// List the realms of the configuration and those that were added
-    List {
-        /// Print JSON
-        #[arg(long)]
-        json: bool,
-    },
+    List,
     /// Show who may log in to a realm, and how
-    Show {
-        name: String,
-        /// Print JSON
-        #[arg(long)]
-        json: bool,
-    },
+    Show { name: String },
     /// Have grants decide what sessions of a realm may do: what is not granted is forbidden
     Secure {
         name: String,
@@ -337,88 +316,6 @@ impl TryFrom<RealmArgs> for RealmConfig {
     }
 }
 
-/// Why the configuration could not be loaded.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    #[error("{file}: {source}")]
-    Read { file: String, source: io::Error },
-    #[error("{file}: longer than {CONFIG_BYTES_MAX} bytes")]
-    TooLong { file: String },
-    #[error("{file}:{line}: encoding: found {found}, allowed: {allowed}", allowed = text::TEXT_ALLOWED)]
-    Encoding { file: String, line: usize, found: String },
-    #[error("--cores {cores} needs a memory.max of at least {least} bytes")]
-    Memory { cores: Cores, least: u64 },
-    #[error(transparent)]
-    Invalid(#[from] ConfigErrors),
-}
-
-impl Options {
-    /// Loads the configuration file or the embedded default, and applies the options of the command line.
-    pub fn load(&self) -> Result<Config, Error> {
-        self.load_with_remarks().map(|(config, _)| config)
-    }
-
-    /// Like [`Options::load`], and also returns remarks about keys that have no effect.
-    pub fn load_with_remarks(&self) -> Result<(Config, Vec<Remark>), Error> {
-        let (mut config, remarks) = match &self.config {
-            Some(file) => Config::read(&read(file)?, file)?,
-            None => (Config::embedded(), vec![]),
-        };
-        if let Some(data_dir) = &self.data_dir {
-            config.data_dir.clone_from(data_dir);
-        }
-        if let Some(cores) = &self.cores {
-            config.cores.clone_from(cores);
-        }
-        let least = config.memory_min();
-        if config.memory.max < least {
-            return Err(Error::Memory { cores: config.cores, least });
-        }
-        Ok((config, remarks))
-    }
-
-    /// The arguments that start the data plane with the same options.
-    pub fn of_data_plane(&self) -> Vec<OsString> {
-        let mut arguments: Vec<OsString> = vec!["data".into()];
-        if let Some(file) = &self.config {
-            arguments.extend(["--config".into(), file.into()]);
-        }
-        if let Some(data_dir) = &self.data_dir {
-            arguments.extend(["--data-dir".into(), data_dir.into()]);
-        }
-        if let Some(cores) = &self.cores {
-            arguments.extend(["--cores".into(), cores.to_string().into()]);
-        }
-        arguments
-    }
-
-    /// The name of the configuration in messages.
-    pub fn name(&self) -> String {
-        self.config.as_ref().map_or("the embedded default".to_owned(), |file| file.display().to_string())
-    }
-}
-
-fn read(file: &Path) -> Result<String, Error> {
-    let name = || file.display().to_string();
-    let mut bytes = Vec::new();
-    File::open(file)
-        .and_then(|open| open.take(CONFIG_BYTES_MAX + 1).read_to_end(&mut bytes))
-        .map_err(|source| Error::Read { file: name(), source })?;
-    if bytes.len() as u64 > CONFIG_BYTES_MAX {
-        return Err(Error::TooLong { file: name() });
-    }
-    let encoding =
-        |error: text::TextError| Error::Encoding { file: name(), line: error.line, found: error.found };
-    text::decode(&bytes).map(Cow::into_owned).map_err(encoding)
-}
-
-fn cores(text: &str) -> Result<Cores, String> {
-    match text.parse()? {
-        Cores::List(cpus) if cpus.len() > SHARDS_MAX => Err(format!("allowed: at most {SHARDS_MAX} CPUs")),
-        cores => Ok(cores),
-    }
-}
-
 fn target(text: &str) -> Result<String, String> {
     let is_target = text
         .rsplit_once(':')
@@ -428,7 +325,7 @@ fn target(text: &str) -> Result<String, String> {
 
 fn rules(file: &str) -> Result<Rules, String> {
     let file = Path::new(file);
-    let text = read(file).map_err(|error| error.to_string())?;
+    let text = options::read(file).map_err(|error| error.to_string())?;
     Rules::parse(&text, file).map_err(|error| error.to_string())
 }
 
@@ -455,9 +352,6 @@ fn history(text: &str) -> Result<History, String> {
     Ok(history)
 }
 
-/// Maximum size of a configuration file, which is enough for ten thousand realms.
-const CONFIG_BYTES_MAX: u64 = 4 << 20;
-
 const EXAMPLES: &str = "\
 Examples:
   signalbox                                  run a node on loopback with the embedded default
@@ -478,6 +372,7 @@ SIGHUP reads the configuration again.";
 mod tests {
     use super::*;
     use clap::CommandFactory;
+    use model::config::Cores;
     use model::rules::Bound;
 
     #[test]
@@ -530,35 +425,5 @@ mod tests {
         let Some(Command::Realm(RealmCommand::Add(args))) = cli.command else { panic!("another") };
         let rules = RealmConfig::try_from(args).unwrap().rules;
         assert_eq!((rules.bounds.get(Bound::Uri), rules.roles()[0].name.as_str()), (64, "a"));
-    }
-
-    #[test]
-    fn a_file_that_cannot_be_read_is_named() {
-        let options = Options { config: Some("/nonexistent/a.toml".into()), data_dir: None, cores: None };
-        let error = options.load().unwrap_err().to_string();
-        assert!(error.starts_with("/nonexistent/a.toml: "), "{error}");
-    }
-
-    #[test]
-    fn the_command_line_overrides_the_file() {
-        let options =
-            Options { config: None, data_dir: Some("/x".into()), cores: Some(Cores::List(vec![3])) };
-        let config = options.load().unwrap();
-        assert_eq!(config.data_dir, PathBuf::from("/x"));
-        assert_eq!(config.cores, Cores::List(vec![3]));
-    }
-
-    #[test]
-    fn cores_on_the_command_line_need_the_memory_of_their_shards() {
-        let mut file = tempfile::NamedTempFile::new().unwrap();
-        std::io::Write::write_all(&mut file, b"memory.max = \"16MiB\"").unwrap();
-        let options = |cores: &str| Options {
-            config: Some(file.path().to_owned()),
-            data_dir: None,
-            cores: Some(cores.parse().unwrap()),
-        };
-        assert!(options("0-2").load().is_ok());
-        let error = options("0-3").load().unwrap_err().to_string();
-        assert_eq!(error, "--cores 0-3 needs a memory.max of at least 20971520 bytes");
     }
 }

@@ -2,19 +2,21 @@
 //!
 //! This crate knows neither plane. It hands the commands that need one back to the executable as a [`Task`].
 
+mod address;
 mod commands;
+mod contexts;
 mod grammar;
 mod manual;
 
 pub use grammar::{Error, Options};
 
-use clap::Parser;
-use commands::{OperatorError, Output, Wanted, backup, changes, cluster, sessions};
+use clap::error::ErrorKind;
+use clap::{CommandFactory, Parser};
+use commands::{Admin, OperatorError, Output, backup, changes, cluster, order, sessions};
 use grammar::{
     BackupCommand, Cli, ClusterCommand, Command, ConfigCommand, RealmCommand, RestartCommand, SessionCommand,
     StoreCommand, TlsCommand,
 };
-use model::config::Config;
 use model::process::status;
 use procedures::table::SessionKill;
 use std::io::{self, Write};
@@ -53,9 +55,10 @@ impl Cli {
     fn call(self, perform: Perform) -> Result<ExitCode, Error> {
         let options = self.options;
         // Only the commands that need the configuration fail if it is wrong.
-        let config = || options.load();
-        let order = |config: Config, wanted: Wanted| commands::order(&config, &wanted);
-        let output = match self.command.unwrap_or(Command::Run) {
+        let admin = || options.admin();
+        let command = self.command.unwrap_or(Command::Run);
+        refuse_useless_options(&command, &options);
+        let output = match command {
             Command::Run => return perform(Task::Node, &options),
             Command::Control => return perform(Task::Control, &options),
             Command::Data => return perform(Task::Data, &options),
@@ -65,46 +68,47 @@ impl Cli {
                 return perform(Task::Check { elsewhere }, &options);
             }
             Command::Config(ConfigCommand::Default) => Ok(model::config::default_text()),
-            Command::Status => commands::status(&config()?),
+            Command::Context(command) => command.run(&options).map_err(OperatorError::Refused),
+            Command::Status => commands::status(&admin()?),
             Command::Top { interval, count } => {
-                commands::top(&config()?, Duration::from_secs(interval), count)
+                commands::top(&admin()?, Duration::from_secs(interval), count)
             }
-            Command::Reload => changes::reload(&config()?),
-            Command::Tls(TlsCommand::Reload) => changes::tls_reload(&config()?),
-            Command::Restart(RestartCommand::Data) => changes::restart_data(&config()?),
-            Command::Realm(command) => realm(&config()?, command),
+            Command::Reload => changes::reload(&admin()?),
+            Command::Tls(TlsCommand::Reload) => changes::tls_reload(&admin()?),
+            Command::Restart(RestartCommand::Data) => changes::restart_data(&admin()?),
+            Command::Realm(command) => realm(&admin()?, command),
             Command::Api(command) => command.run(&options)?,
             Command::User(command) => {
-                let (wanted, config) = (command.order(), config()?);
-                wanted.map_err(commands::refused).and_then(|wanted| order(config, wanted))
+                let (wanted, admin) = (command.order(), admin()?);
+                wanted.map_err(commands::refused).and_then(|wanted| order(&admin, &wanted))
             }
-            Command::Group(command) => order(config()?, command.order()),
-            Command::Coordination(command) => order(config()?, command.order()),
-            Command::Source(command) => order(config()?, command.order()),
-            Command::Grant(command) => order(config()?, command.order()),
-            Command::ApiKey(command) => order(config()?, command.order()),
-            Command::Ticket(command) => order(config()?, command.order()),
-            Command::Token(command) => order(config()?, command.order()),
-            Command::Webhook(command) => order(config()?, command.order()),
-            Command::Session(command) => session(&config()?, command),
-            Command::Backup(BackupCommand::Create { file }) => backup::create(&config()?, file.as_deref()),
-            Command::Backup(BackupCommand::Verify { file }) => backup::verify(&file),
+            Command::Group(command) => order(&admin()?, &command.order()),
+            Command::Coordination(command) => order(&admin()?, &command.order()),
+            Command::Source(command) => order(&admin()?, &command.order()),
+            Command::Grant(command) => order(&admin()?, &command.order()),
+            Command::ApiKey(command) => order(&admin()?, &command.order()),
+            Command::Ticket(command) => order(&admin()?, &command.order()),
+            Command::Token(command) => order(&admin()?, &command.order()),
+            Command::Webhook(command) => order(&admin()?, &command.order()),
+            Command::Session(command) => session(&admin()?, command),
+            Command::Backup(BackupCommand::Create { file }) => backup::create(&admin()?, file.as_deref()),
+            Command::Backup(BackupCommand::Verify { file }) => backup::verify(&file, options.json),
             Command::Backup(BackupCommand::Restore { file, consensus, mqtt }) => {
-                backup::restore(&config()?, &file, consensus, mqtt)
+                backup::restore(&options.load()?, &file, consensus, mqtt, options.json)
             }
-            Command::Store(StoreCommand::Reset) => commands::store_reset(&config()?),
-            Command::Cluster(ClusterCommand::Members) => cluster::members(&config()?),
-            Command::Cluster(ClusterCommand::Status) => cluster::status(&config()?),
-            Command::Cluster(ClusterCommand::Conflicts) => cluster::conflicts(&config()?),
-            Command::Cluster(ClusterCommand::Join { target }) => cluster::join(&config()?, target),
+            Command::Store(StoreCommand::Reset) => commands::store_reset(&options.load()?, options.json),
+            Command::Cluster(ClusterCommand::Members) => cluster::members(&admin()?),
+            Command::Cluster(ClusterCommand::Status) => cluster::status(&admin()?),
+            Command::Cluster(ClusterCommand::Conflicts) => cluster::conflicts(&admin()?),
+            Command::Cluster(ClusterCommand::Join { target }) => cluster::join(&admin()?, target),
             Command::Cluster(ClusterCommand::Rebalance { rate, dry_run }) => {
-                commands::rebalance::rebalance(&config()?, rate, dry_run)
+                commands::rebalance::rebalance(&admin()?, rate, dry_run)
             }
-            Command::Cluster(ClusterCommand::Leave) => cluster::leave(&config()?),
-            Command::Cluster(ClusterCommand::Forget { node }) => cluster::forget(&config()?, node),
-            Command::Consensus(command) => command.run(&config()?),
-            Command::Partition(command) => command.run(&config()?),
-            Command::Version => Ok(format!("signalbox {}\n", env!("CARGO_PKG_VERSION"))),
+            Command::Cluster(ClusterCommand::Leave) => cluster::leave(&admin()?),
+            Command::Cluster(ClusterCommand::Forget { node }) => cluster::forget(&admin()?, node),
+            Command::Consensus(command) => command.run(&admin()?),
+            Command::Partition(command) => command.run(&admin()?),
+            Command::Version => Ok(commands::version(options.json)),
             Command::Completions { shell } => {
                 manual::print_completions(shell).map(|()| String::new()).map_err(commands::refused)
             }
@@ -120,31 +124,51 @@ impl Cli {
     }
 }
 
-fn realm(config: &Config, command: RealmCommand) -> Output {
+/// Exits if a command would ignore an option. `store reset --url` must not reset the store of this machine.
+fn refuse_useless_options(command: &Command, options: &Options) {
+    let (is_local, has_result) = match command {
+        Command::Run | Command::Control | Command::Data | Command::Bridge => (true, false),
+        Command::Config(ConfigCommand::Default) | Command::Completions { .. } | Command::Manual { .. } => {
+            (false, false)
+        }
+        Command::Store(_) | Command::Backup(BackupCommand::Restore { .. }) => (true, true),
+        _ => (false, true),
+    };
+    let text = if is_local && (options.url.is_some() || options.context.is_some()) {
+        "this command works on this machine only, and takes neither --url nor --context"
+    } else if options.json && !has_result {
+        "this command has no result to print as JSON"
+    } else {
+        return;
+    };
+    Cli::command().error(ErrorKind::ArgumentConflict, text).exit()
+}
+
+fn realm(admin: &Admin, command: RealmCommand) -> Output {
     let wanted = match command {
-        RealmCommand::Add(realm) => return commands::realm_add(config, realm),
-        RealmCommand::List { json } => return commands::realm_list(config, json),
-        RealmCommand::Load { files } => return commands::realm_load(config, &files),
-        RealmCommand::Remove { name } => return commands::realm_remove(config, name),
-        RealmCommand::Show { name, json } => grammar::realm_show(&name, json),
+        RealmCommand::Add(realm) => return commands::realm_add(admin, realm),
+        RealmCommand::List => return commands::realm_list(admin),
+        RealmCommand::Load { files } => return commands::realm_load(admin, &files),
+        RealmCommand::Remove { name } => return commands::realm_remove(admin, name),
+        RealmCommand::Show { name } => grammar::realm_show(&name),
         RealmCommand::Secure { name, methods, off } => grammar::realm_secure(&name, &methods, off),
         RealmCommand::Setting(setting) => setting.order(),
     };
-    commands::order(config, &wanted)
+    order(admin, &wanted)
 }
 
-fn session(config: &Config, command: SessionCommand) -> Output {
+fn session(admin: &Admin, command: SessionCommand) -> Output {
     match command {
-        SessionCommand::List { filter, stored, json } => {
+        SessionCommand::List { filter, stored } => {
             let list = if stored { sessions::list_stored } else { sessions::list };
-            list(config, filter.realm.clone(), &filter.into(), json)
+            list(admin, filter.realm.clone(), &filter.into())
         }
-        SessionCommand::Show(session) => commands::order(config, &session.show()),
-        SessionCommand::Remove(session) => commands::order(config, &session.remove()),
+        SessionCommand::Show(session) => order(admin, &session.show()),
+        SessionCommand::Remove(session) => order(admin, &session.remove()),
         SessionCommand::Kill { id, filter } => {
             let realm = filter.realm.clone();
             sessions::kill(
-                config,
+                admin,
                 realm,
                 &SessionKill { session: id, filter: filter.into(), ..Default::default() },
             )

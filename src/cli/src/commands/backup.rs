@@ -1,7 +1,7 @@
 //! `signalbox backup`: create asks the running node, verify and restore work on files.
 
 use crate::commands::orders::perform;
-use crate::commands::{OperatorError, Output, refused, show_bytes};
+use crate::commands::{Admin, OperatorError, Output, output, refused, show_bytes};
 use base::ids::NodeId;
 use consensus::{Consensus, Settings};
 use coordination::State;
@@ -13,6 +13,7 @@ use partitions::Restore;
 use partitions::log::Folder;
 use procedures::Procedure;
 use procedures::table::BackupCreate;
+use serde_json::{Value, json};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
@@ -24,19 +25,27 @@ use store::db::table_file::{self, Records};
 use store::db::{inbox_file, partitions_table};
 
 /// `file`: where to put it; none: it stays in the node's folder for backups.
-pub fn create(config: &Config, file: Option<&Path>) -> Output {
-    let made = perform(config, &BackupCreate {}.request())?;
+pub fn create(admin: &Admin, file: Option<&Path>) -> Output {
+    if file.is_some() && !admin.is_local() {
+        let text = "a backup stays on its node's machine; leave out the file, or run the command there";
+        return Err(OperatorError::Refused(text.into()));
+    }
+    let made = perform(admin, &BackupCreate {}.request())?;
     let made = Path::new(made["file"].as_str().unwrap_or_default()).to_owned();
-    let Some(file) = file else { return verify(&made) };
+    if !admin.is_local() {
+        let text = || format!("the backup is {} on the node's machine\n", made.display());
+        return Ok(admin.output(&json!({ "file": made.to_string_lossy() }), text));
+    }
+    let Some(file) = file else { return verify(&made, admin.json) };
     let moved = move_file(&made, file);
     let error = |error| format!("{}: {error}; the backup is {}", file.display(), made.display());
     moved.map_err(|source| OperatorError::Refused(error(source)))?;
-    verify(file)
+    verify(file, admin.json)
 }
 
 /// `with_consensus`: the node becomes the only voter of a core with the state of the backup.
 /// `with_mqtt`: it gets the backup's MQTT sessions.
-pub fn restore(config: &Config, file: &Path, with_consensus: bool, with_mqtt: bool) -> Output {
+pub fn restore(config: &Config, file: &Path, with_consensus: bool, with_mqtt: bool, json: bool) -> Output {
     let mut tables = Vec::new();
     if with_consensus {
         tables.push((consensus_log::NAMES, consensus_log::records_of(revived_log(file)?)));
@@ -54,7 +63,7 @@ pub fn restore(config: &Config, file: &Path, with_consensus: bool, with_mqtt: bo
     let restored = backup::restore(file, &tables, write_log, &config.data_dir, SystemTime::now());
     let (summary, aside) = restored.map_err(refused)?;
     let mut text = format!("restored: {}", show(&summary));
-    if let Some(aside) = aside {
+    if let Some(aside) = &aside {
         text += &format!("the store that was there is now {}\n", aside.display());
     }
     if !with_consensus && read_backup(file).is_ok_and(|rows| !rows.is_empty()) {
@@ -64,7 +73,9 @@ pub fn restore(config: &Config, file: &Path, with_consensus: bool, with_mqtt: bo
         sessions if with_mqtt || sessions.is_empty() => text += &sessions,
         _ => text += "MQTT sessions are not restored; to have them as they were then, add --mqtt\n",
     }
-    Ok(text)
+    let mut result = describe(file, &summary);
+    result["old_store"] = aside.map(|aside| aside.display().to_string()).into();
+    Ok(output(json, &result, || text))
 }
 
 fn revived_log(file: &Path) -> Result<Rows, OperatorError> {
@@ -125,11 +136,18 @@ fn describe_sessions(file: &Path, summary: &Summary) -> Output {
     })
 }
 
-pub fn verify(file: &Path) -> Output {
+pub fn verify(file: &Path, json: bool) -> Output {
     let summary = backup::verify(file).map_err(refused)?;
     let log = if read_consensus(file, &summary)?.has_replica() { "it has the consensus log\n" } else { "" };
     let sessions = describe_sessions(file, &summary)?;
-    Ok(format!("{}: {}{log}{sessions}", file.display(), show(&summary)))
+    let mut result = describe(file, &summary);
+    result["has_consensus_log"] = (!log.is_empty()).into();
+    Ok(output(json, &result, || format!("{}: {}{log}{sessions}", file.display(), show(&summary))))
+}
+
+fn describe(file: &Path, summary: &Summary) -> Value {
+    let (file, node) = (file.to_string_lossy(), summary.node.to_string());
+    json!({ "file": file, "node": node, "objects": summary.objects, "bytes": summary.bytes })
 }
 
 fn show(summary: &Summary) -> String {

@@ -1,29 +1,28 @@
 //! `signalbox reload` and `restart data`: changes of the configuration come into force.
 
-use crate::commands::{OperatorError, Output, call};
-use model::config::Config;
+use crate::commands::{Admin, OperatorError, Output, call, show};
 use procedures::table::{ReloadConfig, RestartData, ShowStatus};
 use procedures::types::{Leftovers, NeedsRestart, Reloaded, Setting, Status};
 use serde_json::json;
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
-pub fn reload(config: &Config) -> Output {
-    call(config, ReloadConfig {}).map(show_reload)
+pub fn reload(admin: &Admin) -> Output {
+    show(admin, ReloadConfig {}, show_reload)
 }
 
 /// The same, for operators who have renewed certificates.
-pub fn tls_reload(config: &Config) -> Output {
+pub fn tls_reload(admin: &Admin) -> Output {
     let head = "certificates, keys and authorities: new connections get those that the files have now";
-    Ok(format!("{head}\n{}", reload(config)?))
+    show(admin, ReloadConfig {}, |reloaded| format!("{head}\n{}", show_reload(reloaded)))
 }
 
 /// Returns when another data plane serves.
-pub fn restart_data(config: &Config) -> Output {
-    let (old, started) = (call(config, RestartData {})?, Instant::now());
+pub fn restart_data(admin: &Admin) -> Output {
+    let (old, started) = (call(admin, RestartData {})?, Instant::now());
     let mut last = Status::default();
-    while started.elapsed() < config.timeouts.drain + START_MAX {
-        match call(config, ShowStatus {}) {
+    while started.elapsed() < admin.config.timeouts.drain + START_MAX {
+        match call(admin, ShowStatus {}) {
             Ok(status) => last = status,
             Err(OperatorError::NoNode { source, .. }) if source.kind() == ErrorKind::ConnectionRefused => {
                 return Err(OperatorError::Refused("the node has stopped in the meantime".into()));
@@ -34,7 +33,10 @@ pub fn restart_data(config: &Config) -> Output {
         if let Some(data) = last.data_plane.as_ref().filter(|data| last.ready && data.epoch != old.epoch) {
             let (pid, shards, seconds) = (data.pid, data.shards, started.elapsed().as_secs_f64());
             let text = format!("data plane {pid} serves with {shards} shards, after {seconds:.1} s\n");
-            return Ok(text + &not_in_force(&last.needs_restart));
+            let result = json!({
+                "pid": pid, "shards": shards, "seconds": seconds, "needs_restart": last.needs_restart,
+            });
+            return Ok(admin.output(&result, || text + &not_in_force(&last.needs_restart)));
         }
         std::thread::sleep(POLL);
     }

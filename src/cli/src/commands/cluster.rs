@@ -1,9 +1,11 @@
 //! `signalbox cluster ...`
 
-use crate::commands::{OperatorError, Output, call, lines, partitions, show_bytes, show_roles, show_seconds};
+use crate::commands::{
+    self, Admin, OperatorError, Output, call, lines, partitions, send, show_bytes, show_roles, show_seconds,
+};
 use local::clock::wall_us;
-use model::config::Config;
 use model::roles::Roles;
+use procedures::Procedure;
 use procedures::table::{ForgetNode, JoinCluster, LeaveCluster, ListConflicts, ShowCluster};
 use procedures::types::{
     Cluster, Conflicts, JoinTarget, Left, Membership, Node, NodeState, Peer, Relays, Sibling,
@@ -14,38 +16,45 @@ use std::sync::mpsc;
 use std::time::Duration;
 use uuid::Uuid;
 
-pub fn members(config: &Config) -> Output {
-    call(config, ShowCluster {}).map(|cluster| show(cluster, show_members))
+pub fn members(admin: &Admin) -> Output {
+    if admin.json {
+        let nodes = send(admin, ShowCluster {}.request())?["nodes"].take();
+        return Ok(admin.output(&nodes.as_array().cloned().unwrap_or_default(), String::new));
+    }
+    call(admin, ShowCluster {}).map(|cluster| show(cluster, show_members))
 }
 
-pub fn status(config: &Config) -> Output {
-    call(config, ShowCluster {}).map(|cluster| show(cluster, show_status))
+pub fn status(admin: &Admin) -> Output {
+    commands::show(admin, ShowCluster {}, |cluster| show(cluster, show_status))
 }
 
-pub fn conflicts(config: &Config) -> Output {
-    call(config, ListConflicts::default()).map(|conflicts| show_conflicts(conflicts, wall_us() / 1_000))
+pub fn conflicts(admin: &Admin) -> Output {
+    commands::show(admin, ListConflicts::default(), |all| show_conflicts(all, wall_us() / 1_000))
 }
 
-pub fn join(config: &Config, target: String) -> Output {
-    let addresses = call(config, JoinCluster { target: json!(JoinTarget { target }) })?.asked.join(", ");
-    Ok(format!("asked {addresses}; `signalbox cluster members` shows the node once it has answered\n"))
+pub fn join(admin: &Admin, target: String) -> Output {
+    commands::show(admin, JoinCluster { target: json!(JoinTarget { target }) }, |joining| {
+        let addresses = joining.asked.join(", ");
+        format!("asked {addresses}; `signalbox cluster members` shows the node once it has answered\n")
+    })
 }
 
-pub fn leave(config: &Config) -> Output {
+pub fn leave(admin: &Admin) -> Output {
     let left = "left the cluster; the node serves by itself and is not ready until it is started again\n";
-    Ok(match leave_with_progress(config)? {
+    let outcome = leave_with_progress(admin)?;
+    Ok(admin.output(&outcome, || match outcome {
         Left { kept_sessions: 0, kept_messages: 0, .. } => left.to_owned(),
         Left { kept_sessions: sessions, kept_messages: messages, .. } => format!(
             "{left}not handed over: MQTT sessions {sessions}, messages {messages}. To save them, restart \
              this node and leave again while another node is up and has room\n"
         ),
-    })
+    }))
 }
 
 /// Prints the progress to standard error.
-fn leave_with_progress(config: &Config) -> Result<Left, OperatorError> {
+fn leave_with_progress(admin: &Admin) -> Result<Left, OperatorError> {
     let (done, outcome) = mpsc::channel();
-    let answers = std::iter::repeat_with(|| call(config, LeaveCluster {}));
+    let answers = std::iter::repeat_with(|| call(admin, LeaveCluster {}));
     std::thread::scope(|scope| {
         scope.spawn(move || {
             answers.filter(|it| !matches!(it, Ok(Left { left: false, .. }))).map(|it| done.send(it)).next()
@@ -55,7 +64,7 @@ fn leave_with_progress(config: &Config) -> Result<Left, OperatorError> {
             if let Ok(outcome) = outcome.recv_timeout(PROGRESS_PERIOD) {
                 return outcome;
             }
-            let before = std::mem::replace(&mut shown, partitions::replicas_left(config));
+            let before = std::mem::replace(&mut shown, partitions::replicas_left(admin));
             shown.iter().filter(|_| shown != before).for_each(|progress| crate::print_message(progress));
         }
     })
@@ -63,13 +72,15 @@ fn leave_with_progress(config: &Config) -> Result<Left, OperatorError> {
 
 const PROGRESS_PERIOD: Duration = Duration::from_millis(500);
 
-pub fn forget(config: &Config, node: Uuid) -> Output {
-    let lacking = partitions::count_without_majority(config);
-    call(config, ForgetNode { node: node.to_string() })?;
+pub fn forget(admin: &Admin, node: Uuid) -> Output {
+    let lacking = partitions::count_without_majority(admin);
+    call(admin, ForgetNode { node: node.to_string() })?;
     let note = "partitions had no majority. Each goes on with what its survivors have, once all its absent \
                 voters are forgotten";
     let note = if lacking > 0 { format!("{lacking} {note}\n") } else { String::new() };
-    Ok(format!("node {node} forgotten by this node; others may still list it\n{note}"))
+    let result = json!({ "forgotten": node.to_string(), "partitions_without_majority": lacking });
+    let text = || format!("node {node} forgotten by this node; others may still list it\n{note}");
+    Ok(admin.output(&result, text))
 }
 
 /// A node that is in no cluster only says so.

@@ -1,16 +1,15 @@
 //! `signalbox consensus status`
 
 use crate::commands::orders::cell;
-use crate::commands::{Output, lines, send, table};
-use model::config::Config;
+use crate::commands::{Admin, Output, lines, send, table};
 use procedures::Procedure;
 use procedures::table::ShowCluster;
 use serde_json::Value;
 
-pub fn status(config: &Config, json: bool) -> Output {
-    let mut cluster = send(config, ShowCluster {}.request())?;
+pub fn status(admin: &Admin) -> Output {
+    let mut cluster = send(admin, ShowCluster {}.request())?;
     let core = cluster["consensus"].take();
-    Ok(if json { format!("{core:#}\n") } else { show(core, &cluster["nodes"]) })
+    Ok(if admin.json { format!("{core:#}\n") } else { show(core, &cluster["nodes"]) })
 }
 
 fn show(mut core: Value, nodes: &Value) -> String {

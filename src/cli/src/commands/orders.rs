@@ -1,8 +1,7 @@
 //! Commands that call a procedure of the node, and what they print.
 
-use crate::commands::{DEFAULT_REALM, OperatorError, Output, TRAFFIC, call, send, table};
+use crate::commands::{Admin, DEFAULT_REALM, OperatorError, Output, TRAFFIC, call, send, table};
 use base::time::iso_8601;
-use model::config::Config;
 use procedures::table::{
     ApiKeyAdd, CallProcedure, GrantCreate, RealmGet, RealmList, SecurityIsEnabled, ShowRealm, ShowStatus,
     TicketIssue, WebhookList,
@@ -11,12 +10,10 @@ use procedures::{Listing, Procedure, Request};
 use security::grant::{STAR, mqtt_advice};
 use serde_json::{Value, json};
 
-/// A procedure to call, and how to show its result.
+/// A procedure to call, and how to show its result. A realm of null stands for the default one.
 pub struct Wanted {
     pub request: Request,
     pub show: Show,
-    /// Print the result as JSON instead.
-    pub json: bool,
 }
 
 /// How to show a result as text.
@@ -24,6 +21,10 @@ pub struct Wanted {
 pub enum Show {
     /// Only that it is done.
     Done(String),
+    /// That this was added to the realm.
+    Added(String),
+    /// JSON, with or without `--json`.
+    Json,
     /// A whole list: titles and keys.
     Table(&'static [(&'static str, &'static str)]),
     /// One page of a list.
@@ -40,28 +41,35 @@ pub enum Show {
     If { flag: &'static str, field: Option<&'static str>, otherwise: &'static str },
 }
 
-pub fn order(config: &Config, wanted: &Wanted) -> Output {
+pub fn order(admin: &Admin, wanted: &Wanted) -> Output {
+    let mut wanted = Wanted { request: wanted.request.clone(), show: wanted.show.clone() };
+    if wanted.request.declaration.has_realm
+        && let Some(realm @ Value::Null) = wanted.request.args.first_mut()
+    {
+        *realm = admin.realm(None)?.into();
+    }
     let result = match wanted.show {
-        Show::Table(_) => perform_all(config, wanted.request.clone()).map(|all| all.rows.into()),
-        _ => perform(config, &wanted.request),
+        Show::Table(_) => perform_all(admin, wanted.request.clone()).map(|all| all.rows.into()),
+        _ => perform(admin, &wanted.request),
     };
-    let mut result = result.map_err(|error| with_realm_advice(config, &wanted.request, error))?;
-    add_traffic_rules(config, &wanted.request, &mut result);
-    warn_of_useless_ticket(config, &wanted.request);
-    warn_of_missing_bridge(config, &wanted.request);
+    let mut result = result.map_err(|error| with_realm_advice(admin, &wanted.request, error))?;
+    add_traffic_rules(admin, &wanted.request, &mut result);
+    warn_of_useless_ticket(admin, &wanted.request);
+    warn_of_missing_bridge(admin, &wanted.request);
     match wanted.show {
         Show::If { flag, otherwise, .. } if result[flag] != true => {
             Err(OperatorError::Refused(format!("not {flag}: {otherwise}")))
         }
-        _ => Ok(wanted.text(&result) + &misspelt(wanted) + &without_effect(config, wanted)),
+        _ => Ok(admin
+            .output(&result, || wanted.text(&result) + &misspelt(&wanted) + &without_effect(admin, &wanted))),
     }
 }
 
 /// As [`perform`], with all pages of a list.
-pub(super) fn perform_all(config: &Config, mut request: Request) -> Result<Listing, OperatorError> {
+pub fn perform_all(admin: &Admin, mut request: Request) -> Result<Listing, OperatorError> {
     let mut all = Listing::default();
     loop {
-        let page = Listing::of(&perform(config, &request)?);
+        let page = Listing::of(&perform(admin, &request)?);
         all.rows.extend(page.rows);
         all.partial |= page.partial;
         let Some(next) = page.next.filter(|next| request.kwargs.get("after") != Some(next)) else {
@@ -71,14 +79,14 @@ pub(super) fn perform_all(config: &Config, mut request: Request) -> Result<Listi
     }
 }
 
-/// Commands are about the default realm unless they name one, and a node need not have it.
-fn with_realm_advice(config: &Config, request: &Request, error: OperatorError) -> OperatorError {
+/// A node with several realms need not have the default one.
+fn with_realm_advice(admin: &Admin, request: &Request, error: OperatorError) -> OperatorError {
     let lacks_default = |all: Listing| all.rows.iter().all(|realm| realm["uri"] != DEFAULT_REALM);
     match error {
         OperatorError::Refused(text)
             if request.declaration.has_realm
                 && request.args.first().is_some_and(|realm| realm == DEFAULT_REALM)
-                && perform_all(config, RealmList::default().request()).is_ok_and(lacks_default) =>
+                && perform_all(admin, RealmList::default().request()).is_ok_and(lacks_default) =>
         {
             let advice = "name another with --realm, see `signalbox realm list`";
             OperatorError::Refused(match text.contains("no realm") {
@@ -91,18 +99,18 @@ fn with_realm_advice(config: &Config, request: &Request, error: OperatorError) -
 }
 
 /// `realm show` also has the traffic rules that are set. They are not among the security settings.
-fn add_traffic_rules(config: &Config, request: &Request, result: &mut Value) {
+fn add_traffic_rules(admin: &Admin, request: &Request, result: &mut Value) {
     if let Some(realm) = request.args.first().and_then(Value::as_str).filter(|_| request.is::<RealmGet>())
         && let Some(fields) = result.as_object_mut()
-        && let Ok(Value::Object(settings)) = send(config, ShowRealm { realm: realm.to_owned() }.request())
+        && let Ok(Value::Object(settings)) = send(admin, ShowRealm { realm: realm.to_owned() }.request())
     {
         fields.extend(settings.into_iter().filter(|(key, _)| TRAFFIC.iter().any(|(_, rule)| rule == key)));
     }
 }
 
-fn warn_of_missing_bridge(config: &Config, request: &Request) {
+fn warn_of_missing_bridge(admin: &Admin, request: &Request) {
     if request.is::<WebhookList>()
-        && call(config, ShowStatus {}).is_ok_and(|status| status.roles.iter().all(|role| role != "bridge"))
+        && call(admin, ShowStatus {}).is_ok_and(|status| status.roles.iter().all(|role| role != "bridge"))
     {
         crate::print_message(
             "this node lacks the role \"bridge\", so it has no webhooks; ask a node that has the role, see \
@@ -112,10 +120,10 @@ fn warn_of_missing_bridge(config: &Config, request: &Request) {
 }
 
 /// Scripts read the new ticket or key from standard output, so the warning goes to standard error.
-fn warn_of_useless_ticket(config: &Config, request: &Request) {
+fn warn_of_useless_ticket(admin: &Admin, request: &Request) {
     let is_issued = request.is::<TicketIssue>() || request.is::<ApiKeyAdd>();
     if let Some(realm) = request.args.first().and_then(Value::as_str).filter(|_| is_issued)
-        && let Ok(settings) = perform(config, &RealmGet {}.in_realm(realm))
+        && let Ok(settings) = perform(admin, &RealmGet {}.in_realm(realm))
         && settings["authmethods"].as_array().is_some_and(|all| all.iter().all(|method| method != "ticket"))
     {
         let methods = cell(&settings["authmethods"]).replace(' ', "");
@@ -142,38 +150,37 @@ fn misspelt(wanted: &Wanted) -> String {
 }
 
 /// The note to print after a grant for a realm in which everything is allowed.
-fn without_effect(config: &Config, wanted: &Wanted) -> String {
+fn without_effect(admin: &Admin, wanted: &Wanted) -> String {
     let Some([realm, _]) = wanted.grant() else { return String::new() };
     let question = SecurityIsEnabled {}.in_realm(realm.as_str().unwrap_or_default());
-    if !matches!(perform(config, &question), Ok(Value::Bool(false))) {
+    if !matches!(perform(admin, &question), Ok(Value::Bool(false))) {
         return String::new();
     }
     let realm = cell(realm);
     format!("not in force: realm {realm} allows everything until `signalbox realm secure {realm}`\n")
 }
 
-pub(super) fn perform(config: &Config, request: &Request) -> Result<Value, OperatorError> {
+pub fn perform(admin: &Admin, request: &Request) -> Result<Value, OperatorError> {
     let procedure = format!("signalbox.{}", request.declaration.name);
     let body = json!({ "procedure": procedure, "args": request.args, "kwargs": request.kwargs });
-    call(config, CallProcedure { call: body })
+    call(admin, CallProcedure { call: body })
 }
 
 impl Wanted {
     pub fn done(request: Request, text: impl Into<String>) -> Self {
-        Self { request, show: Show::Done(text.into()), json: false }
+        Self { request, show: Show::Done(text.into()) }
     }
 
-    /// The realm and the grant of `grant add`, if it prints text.
+    /// The realm and the grant of `grant add`.
     fn grant(&self) -> Option<&[Value; 2]> {
-        self.request.args.first_chunk().filter(|_| self.request.is::<GrantCreate>() && !self.json)
+        self.request.args.first_chunk().filter(|_| self.request.is::<GrantCreate>())
     }
 
     fn text(&self, result: &Value) -> String {
-        if self.json {
-            return format!("{result:#}\n");
-        }
         match &self.show {
             Show::Done(text) => format!("{text}\n"),
+            Show::Added(what) => format!("{what} added to realm {}\n", cell(&self.request.args[0])),
+            Show::Json => format!("{result:#}\n"),
             Show::Table(columns) => table(columns, result),
             Show::Page(columns) | Show::Sorted(columns) => {
                 let Listing { mut rows, next, .. } = Listing::of(result);
@@ -221,7 +228,7 @@ fn literal(value: &Value) -> String {
 }
 
 /// A value as people read it.
-pub(super) fn cell(value: &Value) -> String {
+pub fn cell(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
         Value::Bool(flag) => if *flag { "yes" } else { "no" }.to_owned(),
@@ -253,11 +260,10 @@ mod tests {
         let grants = json!([{ "roles": ["staff", "ann"], "deny": false, "permissions": ["wamp.call"],
             "resources": [{ "uri": "com.a.", "match": "prefix" }, { "uri": "", "match": "prefix" }] }]);
         let columns = &[("ROLES", "roles"), ("DENY", "deny"), ("ON", "resources"), ("META", "meta")];
-        let wanted =
-            Wanted { request: GrantCreate::default().request(), show: Show::Table(columns), json: false };
+        let wanted = Wanted { request: GrantCreate::default().request(), show: Show::Table(columns) };
         let expected = "ROLES       DENY  ON                    META\n\
             staff, ann  no    com.a. (prefix), any  -\n";
         assert_eq!(wanted.text(&grants), expected);
-        assert_eq!(Wanted { json: true, ..wanted }.text(&json!([1])), "[\n  1\n]\n");
+        assert_eq!(Wanted { show: Show::Json, ..wanted }.text(&json!([1])), "[\n  1\n]\n");
     }
 }

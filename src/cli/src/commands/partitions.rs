@@ -1,30 +1,25 @@
 //! `signalbox partition list`, and the progress of a node that leaves.
 
-use crate::commands::{Output, call, lines, send, show_bytes};
-use model::config::Config;
-use procedures::Procedure;
+use crate::commands::{self, Admin, Output, call, lines, show_bytes};
 use procedures::table::PartitionList;
 use procedures::types::{Partition, PartitionHealth, PartitionReplica, Partitions};
 use std::collections::BTreeMap;
 
-pub fn list(config: &Config, json: bool) -> Output {
-    if json {
-        return send(config, PartitionList {}.request()).map(|partitions| format!("{partitions:#}\n"));
-    }
-    call(config, PartitionList {}).map(|partitions| show(&partitions))
+pub fn list(admin: &Admin) -> Output {
+    commands::show(admin, PartitionList {}, |partitions| show(&partitions))
 }
 
 /// None: the node has no replica, or does not say.
-pub fn replicas_left(config: &Config) -> Option<String> {
-    let Partitions { node, mut partitions, .. } = call(config, PartitionList {}).ok()?;
+pub fn replicas_left(admin: &Admin) -> Option<String> {
+    let Partitions { node, mut partitions, .. } = call(admin, PartitionList {}).ok()?;
     partitions.retain(|partition| partition.replicas.iter().any(|replica| replica.node == node));
     let (count, bytes) =
         (partitions.len(), show_bytes(partitions.iter().map(|partition| partition.bytes).sum()));
     (count > 0).then(|| format!("replicas left on this node: {count}, with {bytes}"))
 }
 
-pub fn count_without_majority(config: &Config) -> usize {
-    let all = call(config, PartitionList {}).unwrap_or_default().partitions;
+pub fn count_without_majority(admin: &Admin) -> usize {
+    let all = call(admin, PartitionList {}).unwrap_or_default().partitions;
     all.iter().filter(|partition| partition.health == PartitionHealth::Unavailable).count()
 }
 

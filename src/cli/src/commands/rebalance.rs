@@ -1,29 +1,29 @@
 //! `signalbox cluster rebalance`: repeats the node's step until the nodes are even, or no longer get closer.
 
-use crate::commands::{OperatorError, Output, call, lines, write_out};
+use crate::commands::{Admin, OperatorError, Output, call, lines, write_out};
 use crate::print_message;
-use model::config::Config;
 use procedures::table::{ClusterRebalance, ShowCluster};
 use procedures::types::{NodeSessions, Rebalancing};
+use serde_json::json;
 use std::time::{Duration, Instant};
 
 /// Longer than the pause of common clients before their first attempt to reconnect.
 const STANDSTILL_MAX: Duration = Duration::from_secs(30);
 
 /// Evens out each pool of nodes that serve the same realms, one after the other.
-pub fn rebalance(config: &Config, rate: u64, is_dry_run: bool) -> Output {
-    let untagged = call(config, ClusterRebalance { rate: Some(0), keep: None, pool: None })?;
+pub fn rebalance(admin: &Admin, rate: u64, is_dry_run: bool) -> Output {
+    let untagged = call(admin, ClusterRebalance { rate: Some(0), keep: None, pool: None })?;
     if untagged.pools.is_empty() {
-        return even_out(config, None, rate, is_dry_run);
+        return even_out(admin, None, rate, is_dry_run);
     }
     let first = (!untagged.nodes.is_empty()).then_some(None);
     let mut failed = 0;
     for pool in first.into_iter().chain(untagged.pools.iter().map(|pool| Some(pool.as_str()))) {
-        write_out(&format!(
-            "nodes with {}:\n",
-            pool.map_or("no tag of a realm".into(), |it| format!("tags {it}"))
-        ))?;
-        match even_out(config, pool, rate, is_dry_run) {
+        if !admin.json {
+            let tags = pool.map_or("no tag of a realm".into(), |it| format!("tags {it}"));
+            write_out(&format!("nodes with {tags}:\n"))?;
+        }
+        match even_out(admin, pool, rate, is_dry_run) {
             Ok(text) => _ = write_out(&text)?,
             Err(error) => {
                 print_message(&error.to_string());
@@ -37,14 +37,15 @@ pub fn rebalance(config: &Config, rate: u64, is_dry_run: bool) -> Output {
     }
 }
 
-fn even_out(config: &Config, pool: Option<&str>, rate: u64, is_dry_run: bool) -> Output {
+fn even_out(admin: &Admin, pool: Option<&str>, rate: u64, is_dry_run: bool) -> Output {
     let ask =
-        |rate, keep| call(config, ClusterRebalance { rate: Some(rate), keep, pool: pool.map(str::to_owned) });
+        |rate, keep| call(admin, ClusterRebalance { rate: Some(rate), keep, pool: pool.map(str::to_owned) });
     let mut step = ask(0, None)?;
     if is_dry_run {
         let above = step.nodes.iter().map(|node| node.sessions.saturating_sub(step.keep));
         let count: u64 = if step.even { 0 } else { above.sum() };
-        return Ok(format!("{}sessions to move: {count}\n", table(config, &step)));
+        let result = json!({ "pool": pool, "nodes": step.nodes, "to_move": count });
+        return Ok(admin.output(&result, || format!("{}sessions to move: {count}\n", table(admin, &step))));
     }
     // The mean falls while clients are on their way, and must not be followed down.
     let target = step.keep;
@@ -60,7 +61,7 @@ fn even_out(config: &Config, pool: Option<&str>, rate: u64, is_dry_run: bool) ->
             return Err(OperatorError::Refused(format!(
                 "the emptier nodes get no more clients: those that were sent away stay away, or return to \
                  the same node. Check how the load balancer picks nodes\n{}",
-                table(config, &step).trim_end()
+                table(admin, &step).trim_end()
             )));
         }
         if !step.even {
@@ -73,7 +74,8 @@ fn even_out(config: &Config, pool: Option<&str>, rate: u64, is_dry_run: bool) ->
             std::thread::sleep(Duration::from_millis(step.step_ms) + RETURN_TIME);
         }
     }
-    Ok(format!("{}the nodes are even; sessions sent away: {ended}\n", table(config, &step)))
+    let text = || format!("{}the nodes are even; sessions sent away: {ended}\n", table(admin, &step));
+    Ok(admin.output(&json!({ "pool": pool, "nodes": step.nodes, "sent_away": ended }), text))
 }
 
 /// For the last clients of a step to reconnect.
@@ -84,8 +86,8 @@ fn lack(step: &Rebalancing, target: u64) -> u64 {
     step.nodes.iter().map(|node| target.saturating_sub(node.sessions)).sum()
 }
 
-fn table(config: &Config, step: &Rebalancing) -> String {
-    let members = call(config, ShowCluster {}).map(|cluster| cluster.nodes).unwrap_or_default();
+fn table(admin: &Admin, step: &Rebalancing) -> String {
+    let members = call(admin, ShowCluster {}).map(|cluster| cluster.nodes).unwrap_or_default();
     let row = |NodeSessions { data_epoch, sessions, .. }: &NodeSessions| {
         let member = members.iter().find(|member| member.data_epoch.as_ref() == Some(data_epoch));
         let unlisted = if step.nodes.len() == 1 { "this node" } else { "?" };

@@ -1,18 +1,17 @@
 //! `signalbox session`: live sessions of all protocols, and the stored ones of MQTT clients.
 
 use crate::commands::orders::{cell, perform, perform_all};
-use crate::commands::{OperatorError, Output, show_bytes, table};
-use model::config::Config;
+use crate::commands::{Admin, OperatorError, Output, show_bytes, table};
 use procedures::Procedure;
 use procedures::table::{MqttSessionList, RealmList, SessionFilter, SessionKill, SessionList};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// `signalbox session list`: of one realm, or of all.
-pub fn list(config: &Config, realm: Option<String>, filter: &SessionFilter, json: bool) -> Output {
+pub fn list(admin: &Admin, realm: Option<String>, filter: &SessionFilter) -> Output {
     let (mut rows, mut notes) = (Vec::new(), String::new());
-    for realm in realms(config, realm)? {
+    for realm in realms(admin, realm)? {
         let list = SessionList { filter: filter.clone(), ..SessionList::default() };
-        let found = perform_all(config, list.in_realm(&realm))?;
+        let found = perform_all(admin, list.in_realm(&realm))?;
         if found.partial {
             notes = "some shards or nodes did not answer in time; their sessions are missing\n".into();
         }
@@ -25,30 +24,30 @@ pub fn list(config: &Config, realm: Option<String>, filter: &SessionFilter, json
             session
         }));
     }
-    Ok(if json { format!("{:#}\n", Value::from(rows)) } else { table(SESSIONS, &rows.into()) + &notes })
+    Ok(if admin.json { format!("{:#}\n", Value::from(rows)) } else { table(SESSIONS, &rows.into()) + &notes })
 }
 
 /// `signalbox session list --stored`
-pub fn list_stored(config: &Config, realm: Option<String>, filter: &SessionFilter, json: bool) -> Output {
+pub fn list_stored(admin: &Admin, realm: Option<String>, filter: &SessionFilter) -> Output {
     let mut rows = Vec::new();
-    for realm in realms(config, realm)? {
+    for realm in realms(admin, realm)? {
         let list = MqttSessionList { user: filter.user.clone(), ..MqttSessionList::default() };
-        for mut row in perform_all(config, list.in_realm(&realm))?.rows {
+        for mut row in perform_all(admin, list.in_realm(&realm))?.rows {
             row["realm"] = realm.as_str().into();
-            if !json {
+            if !admin.json {
                 row["size"] = row["queued_bytes"].as_u64().map(show_bytes).into();
             }
             rows.push(row);
         }
     }
-    Ok(if json { format!("{:#}\n", Value::from(rows)) } else { table(STORED, &rows.into()) })
+    Ok(if admin.json { format!("{:#}\n", Value::from(rows)) } else { table(STORED, &rows.into()) })
 }
 
 /// `signalbox session kill`
-pub fn kill(config: &Config, realm: Option<String>, kill: &SessionKill) -> Output {
+pub fn kill(admin: &Admin, realm: Option<String>, kill: &SessionKill) -> Output {
     let (mut ended, mut refused) = (0, None);
-    for realm in realms(config, realm)? {
-        match perform(config, &kill.clone().in_realm(&realm)) {
+    for realm in realms(admin, realm)? {
+        match perform(admin, &kill.clone().in_realm(&realm)) {
             Ok(answer) => ended += answer["ended"].as_u64().unwrap_or(0),
             Err(OperatorError::Refused(text)) => refused = Some(text),
             Err(error) => return Err(error),
@@ -56,15 +55,15 @@ pub fn kill(config: &Config, realm: Option<String>, kill: &SessionKill) -> Outpu
     }
     match refused {
         Some(text) if ended == 0 => Err(OperatorError::Refused(text)),
-        _ => Ok(format!("sessions ended: {ended}\n")),
+        _ => Ok(admin.output(&json!({ "ended": ended }), || format!("sessions ended: {ended}\n"))),
     }
 }
 
-fn realms(config: &Config, realm: Option<String>) -> Result<Vec<String>, OperatorError> {
+fn realms(admin: &Admin, realm: Option<String>) -> Result<Vec<String>, OperatorError> {
     if let Some(realm) = realm {
         return Ok(vec![realm]);
     }
-    let realms = perform_all(config, RealmList::default().request())?.rows;
+    let realms = perform_all(admin, RealmList::default().request())?.rows;
     Ok(realms.iter().map(|realm| cell(&realm["uri"])).collect())
 }
 

@@ -1,8 +1,7 @@
 //! `signalbox top`: a live table of the cores, and the nodes below it.
 
 use crate::commands::cluster;
-use crate::commands::{Output, call, lines, show_bytes, write_out};
-use model::config::Config;
+use crate::commands::{Admin, Output, call, lines, show_bytes, write_out};
 use procedures::table::ShowCores;
 use procedures::types::{Core, Cores, p99_bucket};
 use std::io::{self, IsTerminal};
@@ -11,11 +10,11 @@ use std::time::{Duration, Instant};
 
 /// Shows `count` tables, one each `interval`. Without a count: until it is interrupted, or one if the output
 /// is no terminal.
-pub fn top(config: &Config, interval: Duration, count: Option<u64>) -> Output {
-    let is_live = io::stdout().is_terminal() && count.is_none();
-    let mut before = call(config, ShowCores {})?;
-    for _ in 0..count.unwrap_or(if is_live { u64::MAX } else { 1 }) {
-        let text = match next_table(config, interval, &mut before) {
+pub fn top(admin: &Admin, interval: Duration, count: Option<u64>) -> Output {
+    let is_live = io::stdout().is_terminal() && count.is_none() && !admin.json;
+    let mut before = call(admin, ShowCores {})?;
+    for _ in 0..count.unwrap_or(if io::stdout().is_terminal() { u64::MAX } else { 1 }) {
+        let text = match next_table(admin, interval, &mut before) {
             // The node may be restarting.
             Err(error) if is_live => format!("{error}\n"),
             text => text?,
@@ -28,16 +27,19 @@ pub fn top(config: &Config, interval: Duration, count: Option<u64>) -> Output {
 }
 
 /// Waits until every shard has reported again, or one is overdue.
-fn next_table(config: &Config, interval: Duration, before: &mut Cores) -> Output {
+fn next_table(admin: &Admin, interval: Duration, before: &mut Cores) -> Output {
     sleep(interval);
-    let (until, mut now) = (Instant::now() + REPORT_TIME, call(config, ShowCores {})?);
+    let (until, mut now) = (Instant::now() + REPORT_TIME, call(admin, ShowCores {})?);
     while Instant::now() < until && now.cores.iter().zip(&before.cores).any(|(a, b)| a.at_us() == b.at_us()) {
         sleep(POLL);
-        now = call(config, ShowCores {})?;
+        now = call(admin, ShowCores {})?;
     }
     let table = show_cores(before, &now);
     *before = now;
-    Ok(format!("{table}\n{}", cluster::members(config)?))
+    if admin.json {
+        return Ok(serde_json::json!(before).to_string());
+    }
+    Ok(format!("{table}\n{}", cluster::members(admin)?))
 }
 
 fn show_cores(before: &Cores, now: &Cores) -> String {

@@ -20,11 +20,7 @@ pub enum ApiCommand {
         files: Vec<PathBuf>,
     },
     /// List the specifications
-    List {
-        /// Print JSON
-        #[arg(long)]
-        json: bool,
-    },
+    List,
     /// Print a specification
     Show { id: String },
     /// Stop serving a specification
@@ -34,17 +30,15 @@ pub enum ApiCommand {
 impl ApiCommand {
     pub fn run(self, options: &Options) -> Result<Output, Error> {
         let wanted = match self {
-            Self::Check { files } => return Ok(apis::check(&files)),
-            Self::Load { files } => return Ok(apis::load(&options.load()?, &files)),
-            Self::List { json } => {
-                Wanted { request: ApiList::default().request(), show: Show::Table(COLUMNS), json }
-            }
-            Self::Show { id } => Wanted { request: ApiGet { id }.request(), show: Show::Fields, json: true },
+            Self::Check { files } => return Ok(apis::check(&files, options.json)),
+            Self::Load { files } => return Ok(apis::load(&options.admin()?, &files)),
+            Self::List => Wanted { request: ApiList::default().request(), show: Show::Table(COLUMNS) },
+            Self::Show { id } => Wanted { request: ApiGet { id }.request(), show: Show::Json },
             Self::Remove { id } => {
                 Wanted::done(ApiDelete { id: id.clone() }.request(), format!("{id} is removed"))
             }
         };
-        Ok(commands::order(&options.load()?, &wanted))
+        Ok(commands::order(&options.admin()?, &wanted))
     }
 }
 

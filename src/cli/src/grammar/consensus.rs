@@ -1,9 +1,8 @@
 //! `signalbox consensus`: the core that decides over locks, consistent names and keys.
 
-use crate::commands::{self, Output, Wanted};
+use crate::commands::{self, Admin, Output, Wanted};
 use crate::grammar::node_id;
 use clap::Subcommand;
-use model::config::Config;
 use procedures::Procedure;
 use procedures::table::{ConsensusRecover, ConsensusRemove, ConsensusTransfer};
 use uuid::Uuid;
@@ -11,11 +10,7 @@ use uuid::Uuid;
 #[derive(Debug, Subcommand)]
 pub enum ConsensusCommand {
     /// Show the role of the running node, the leader, and the members of the core
-    Status {
-        /// Print JSON
-        #[arg(long)]
-        json: bool,
-    },
+    Status,
     /// Make another voter the leader
     Transfer {
         /// The id of the voter; without one, the leader chooses
@@ -40,9 +35,9 @@ pub enum ConsensusCommand {
 }
 
 impl ConsensusCommand {
-    pub fn run(self, config: &Config) -> Output {
+    pub fn run(self, admin: &Admin) -> Output {
         let (request, done) = match self {
-            Self::Status { json } => return commands::consensus::status(config, json),
+            Self::Status => return commands::consensus::status(admin),
             Self::Transfer { node } => {
                 (ConsensusTransfer { node: node.map(String::from) }.request(), "leadership is handed over")
             }
@@ -54,6 +49,6 @@ impl ConsensusCommand {
                 (recover.request(), "this node is the only voter; the others will join it")
             }
         };
-        commands::order(config, &Wanted::done(request, done))
+        commands::order(admin, &Wanted::done(request, done))
     }
 }

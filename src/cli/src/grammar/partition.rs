@@ -1,9 +1,8 @@
 //! `signalbox partition`: the Raft groups that store persistent MQTT sessions.
 
-use crate::commands::{self, Output, Wanted};
+use crate::commands::{self, Admin, Output, Wanted};
 use crate::grammar::node_id;
 use clap::Subcommand;
-use model::config::Config;
 use procedures::Procedure;
 use procedures::table::{PartitionMove, PartitionPause, PartitionRecover, PartitionResume};
 use uuid::Uuid;
@@ -11,11 +10,7 @@ use uuid::Uuid;
 #[derive(Debug, Subcommand)]
 pub enum PartitionCommand {
     /// Show the leader, replicas, lag and size of each partition, and the share of each node
-    List {
-        /// Print JSON
-        #[arg(long)]
-        json: bool,
-    },
+    List,
     /// Move a replica to another node; pause the balancer first, or it may move one back
     Move {
         /// The partition's id, as `list` shows it
@@ -43,9 +38,9 @@ pub enum PartitionCommand {
 }
 
 impl PartitionCommand {
-    pub fn run(self, config: &Config) -> Output {
+    pub fn run(self, admin: &Admin) -> Output {
         let (request, done) = match self {
-            Self::List { json } => return commands::partitions::list(config, json),
+            Self::List => return commands::partitions::list(admin),
             Self::Move { partition, from, to } => {
                 let request = PartitionMove { partition, from: from.into(), to: to.into() }.request();
                 (request, "the move has begun; `signalbox partition list` shows it")
@@ -57,6 +52,6 @@ impl PartitionCommand {
                 (recover.request(), "all partitions have a leader again")
             }
         };
-        commands::order(config, &Wanted::done(request, done))
+        commands::order(admin, &Wanted::done(request, done))
     }
 }

@@ -5,7 +5,7 @@ use clap::Args;
 use std::fs::File;
 use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::os::fd::AsRawFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 #[derive(Debug, Args)]
 pub struct Secret {
@@ -24,9 +24,7 @@ impl Secret {
     /// `has_other`: no password is asked for, because there are other credentials.
     pub fn read_unless(&self, has_other: bool) -> io::Result<Option<String>> {
         if let Some(file) = &self.password_file {
-            let error =
-                |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", file.display()));
-            return first_line(File::open(file).map_err(error)?).map(Some);
+            return read_file(file).map(Some);
         }
         if self.password_stdin {
             return first_line(io::stdin().lock()).map(Some);
@@ -47,7 +45,13 @@ impl Secret {
     }
 }
 
-fn first_line(from: impl Read) -> io::Result<String> {
+/// The first line of a file.
+pub(super) fn read_file(file: &Path) -> io::Result<String> {
+    let error = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", file.display()));
+    File::open(file).and_then(first_line).map_err(error)
+}
+
+pub(super) fn first_line(from: impl Read) -> io::Result<String> {
     let mut line = String::new();
     io::BufReader::new(from.take(BYTES_MAX)).read_line(&mut line)?;
     let line = line.trim_end_matches(['\r', '\n']);
@@ -55,7 +59,7 @@ fn first_line(from: impl Read) -> io::Result<String> {
 }
 
 /// Asks on the terminal, which does not show what is typed.
-fn ask(prompt: &str) -> io::Result<String> {
+pub(super) fn ask(prompt: &str) -> io::Result<String> {
     let mut terminal = File::options().read(true).write(true).open("/dev/tty")?;
     terminal.write_all(prompt.as_bytes())?;
     let fd = terminal.as_raw_fd();
@@ -78,7 +82,8 @@ fn ask(prompt: &str) -> io::Result<String> {
     line
 }
 
-const BYTES_MAX: u64 = 4_096;
+/// Enough for a token with many claims.
+const BYTES_MAX: u64 = 64 << 10;
 
 #[cfg(test)]
 mod tests {

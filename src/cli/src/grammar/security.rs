@@ -2,7 +2,7 @@
 //! that the commands become.
 
 use super::Secret;
-use crate::commands::{DEFAULT_REALM, Show, Wanted};
+use crate::commands::{Show, Wanted};
 use clap::{Args, Subcommand, ValueEnum};
 use procedures::{Procedure, table};
 use serde_json::{Value, json};
@@ -11,12 +11,9 @@ use std::io;
 /// Options of commands about one realm.
 #[derive(Debug, Args)]
 pub struct InRealm {
-    /// The realm that the command is about
-    #[arg(short, long, default_value = DEFAULT_REALM)]
-    realm: String,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    /// The realm that the command is about [default: the context's, the only one, or realm1]
+    #[arg(short, long)]
+    pub realm: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -161,9 +158,6 @@ pub enum SessionCommand {
         /// List the persistent sessions of MQTT clients instead, connected or not, with their queues
         #[arg(long, conflicts_with = "address")]
         stored: bool,
-        /// Print JSON
-        #[arg(long)]
-        json: bool,
     },
     /// End sessions of the whole cluster
     Kill {
@@ -269,11 +263,7 @@ pub enum TokenCommand {
         days: Option<u32>,
     },
     /// List the tokens, without their secrets
-    List {
-        /// Print JSON
-        #[arg(long)]
-        json: bool,
-    },
+    List,
     /// Make a token void
     Remove { name: String },
 }
@@ -286,11 +276,13 @@ pub enum TokenRole {
 }
 
 impl InRealm {
-    pub(super) fn order(self, procedure: impl Procedure, show: Show) -> Wanted {
-        Wanted { request: procedure.in_realm(&self.realm), show, json: self.json }
+    pub fn order(self, procedure: impl Procedure, show: Show) -> Wanted {
+        let mut request = procedure.request();
+        request.args.insert(0, self.realm.into());
+        Wanted { request, show }
     }
 
-    fn done(self, text: String, procedure: impl Procedure) -> Wanted {
+    pub fn done(self, text: String, procedure: impl Procedure) -> Wanted {
         self.order(procedure, Show::Done(text))
     }
 }
@@ -304,8 +296,7 @@ impl UserCommand {
                 if let Some(password) = password.read_unless(has_keys)? {
                     user["password"] = password.into();
                 }
-                let text = format!("user {name} added to realm {}", at.realm);
-                at.done(text, table::UserAdd { user })
+                at.order(table::UserAdd { user }, Show::Added(format!("user {name}")))
             }
             Self::List(at) => at.order(table::UserList::default(), Show::Table(USERS)),
             Self::Show(Named { name, at }) => at.order(table::UserGet { user: name }, Show::Fields),
@@ -341,8 +332,7 @@ impl GroupCommand {
         match self {
             Self::Add { name, at, groups } => {
                 let group = json!({ "name": name, "groups": groups });
-                let text = format!("group {name} added to realm {}", at.realm);
-                at.done(text, table::GroupAdd { group })
+                at.order(table::GroupAdd { group }, Show::Added(format!("group {name}")))
             }
             Self::List(at) => {
                 at.order(table::GroupList::default(), Show::Table(&[("GROUP", "name"), ("HAS", "groups")]))
@@ -469,10 +459,10 @@ impl TokenCommand {
             Self::Add { name, role, realm, days } => {
                 let expires_in = days.map(|days| u64::from(days) * 86_400);
                 let create = table::TokenCreate { name, role: name_of(&role), realm, expires_in };
-                Wanted { request: create.request(), show: Show::Field("token"), json: false }
+                Wanted { request: create.request(), show: Show::Field("token") }
             }
-            Self::List { json } => {
-                Wanted { request: table::TokenList::default().request(), show: Show::Table(TOKENS), json }
+            Self::List => {
+                Wanted { request: table::TokenList::default().request(), show: Show::Table(TOKENS) }
             }
             Self::Remove { name } => {
                 let text = format!("token {name} is void");
@@ -483,8 +473,8 @@ impl TokenCommand {
 }
 
 /// `signalbox realm show`
-pub fn realm_show(name: &str, json: bool) -> Wanted {
-    Wanted { request: table::RealmGet {}.in_realm(name), show: Show::Fields, json }
+pub fn realm_show(name: &str) -> Wanted {
+    Wanted { request: table::RealmGet {}.in_realm(name), show: Show::Fields }
 }
 
 /// `signalbox realm secure`

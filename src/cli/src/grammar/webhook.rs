@@ -8,18 +8,11 @@ use procedures::table::{FailedEvents, WebhookFailed, WebhookList, WebhookResend}
 #[derive(Debug, Subcommand)]
 pub enum WebhookCommand {
     /// List the webhooks of this node with their counters
-    List {
-        /// Print JSON
-        #[arg(long)]
-        json: bool,
-    },
-    /// List the events that this node could not deliver, oldest first
+    List,
+    /// List the events that this node could not deliver, oldest first; --json shows each attempt
     Failed {
         #[command(flatten)]
         selection: Selection,
-        /// Print JSON, with each attempt
-        #[arg(long)]
-        json: bool,
     },
     /// Send failed events again; without a filter, all of them
     Resend(Selection),
@@ -48,15 +41,15 @@ pub struct Selection {
 
 impl WebhookCommand {
     pub fn order(self) -> Wanted {
-        let (request, show, json) = match self {
-            Self::List { json } => (WebhookList {}.request(), Show::Page(WEBHOOKS), json),
-            Self::Failed { selection, json } => {
+        let (request, show) = match self {
+            Self::List => (WebhookList {}.request(), Show::Page(WEBHOOKS)),
+            Self::Failed { selection } => {
                 let WebhookResend { name, events } = selection.into();
-                (WebhookFailed { name, events, limit: None }.request(), Show::Page(FAILED), json)
+                (WebhookFailed { name, events, limit: None }.request(), Show::Page(FAILED))
             }
-            Self::Resend(selection) => (WebhookResend::from(selection).request(), Show::Fields, false),
+            Self::Resend(selection) => (WebhookResend::from(selection).request(), Show::Fields),
         };
-        Wanted { request, show, json }
+        Wanted { request, show }
     }
 }
 
