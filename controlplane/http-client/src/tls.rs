@@ -4,12 +4,13 @@ use blake3::Hash;
 use model::tls::{Trusted, authorities};
 use std::io;
 use std::sync::Arc;
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
+use tokio_rustls::rustls::{ClientConfig, Error, RootCertStore};
 
 #[derive(Clone)]
 pub struct Tls(TlsConnector);
@@ -37,12 +38,28 @@ impl Tls {
         Self(Arc::new(Trusted::Fingerprints(trusted).client_config()).into())
     }
 
+    /// The same, with a client certificate.
+    pub fn showing(
+        self,
+        chain: Vec<CertificateDer<'static>>,
+        key: PrivateKeyDer<'static>,
+    ) -> Result<Self, Error> {
+        let mut config = ClientConfig::clone(self.0.config());
+        let own = CertifiedKey::from_der(chain, key, config.crypto_provider())?;
+        config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(own));
+        Ok(Self(Arc::new(config).into()))
+    }
+
     /// Whether a certificate can be for this name or address.
     pub fn is_host(host: &str) -> bool {
         server_name(host).is_ok()
     }
 
-    pub(crate) async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+    pub async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        host: &str,
+        stream: S,
+    ) -> io::Result<TlsStream<S>> {
         self.0.connect(server_name(host)?, stream).await
     }
 }
