@@ -3,7 +3,7 @@
 use super::hashing::Progress::{self, Done};
 use super::hashing::{Costly, Purpose};
 use super::values::{Challenge, Hello, Outcome, Password, Presented, Refusal, Task};
-use super::{Auth, FAILED, Now, PASSWORD_BYTES_MAX, admit, is_name, sources};
+use super::{Auth, FAILED, Now, PASSWORD_BYTES_MAX, admit, folded, is_name, sources};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use codec::transport::Credentials;
@@ -11,6 +11,10 @@ use codec::wamp::{OwnedValue, Serializer};
 use identity::Evidence;
 use model::security::token::{TOKEN_BYTES_MAX, is_token};
 use model::security::{Method, opaque};
+
+pub(super) fn is_api_key(text: &str) -> bool {
+    opaque::split(opaque::API_KEY, text).is_some()
+}
 
 impl Presented {
     /// Reads the value of `Authorization`. `None`: it is malformed, or of another scheme.
@@ -59,7 +63,7 @@ impl Auth {
     /// MQTT 3 allows no password without some user name.
     pub(super) fn by_secret(&mut self, now: Now, hello: Hello, secret: Password) -> Progress {
         let text = &secret.text;
-        if hello.authid.is_some() && !is_token(text) && opaque::split(opaque::API_KEY, text).is_none() {
+        if hello.authid.is_some() && !is_token(text) && !is_api_key(text) {
             if self.lacks_passwords(&hello.realm) {
                 return Done(Outcome::Refused(self.barred(&hello).unwrap_or(Refusal::NoMethod)));
             }
@@ -137,6 +141,18 @@ impl Auth {
                 self.consult_about(now, hello, Method::Ticket, text)
             }
             outcome => outcome,
+        }
+    }
+
+    /// Checks an API key that a WAMP client sends as its ticket. HELLO may name only the key's user.
+    pub(super) fn by_key_as_ticket(&self, now: Now, hello: &Hello, text: &str) -> Outcome {
+        let is_own = |(name, _): (String, _)| hello.authid.as_ref().is_none_or(|it| folded(it) == name);
+        match self.barred(hello) {
+            Some(refusal) => Outcome::Refused(refusal),
+            None if opaque::split(opaque::API_KEY, text).is_some_and(is_own) => {
+                self.by_api_key(now, hello, text).unwrap_or(FAILED)
+            }
+            None => FAILED,
         }
     }
 
