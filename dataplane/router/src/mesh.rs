@@ -56,6 +56,8 @@ impl Terms {
     /// The caller's shard stops timing the call if the callee enforces the timeout, which [`Item::TimeCeded`]
     /// reports.
     pub const CEDES_TIME: u8 = 64;
+    /// The caller's shard wants to know how the call ends. The relay omits this flag.
+    pub const WATCHED: u8 = 128;
     /// Flags that only matter until a callee is chosen.
     pub(crate) const CHOICE: u8 = Self::KEYED | Self::PARTITION | Self::STAYS;
 

@@ -22,6 +22,9 @@ pub trait SessionTable: Clients {
     /// Describes the connection of a session.
     fn transport(&self, slot: Slot) -> Vec<(String, OwnedValue)>;
 
+    /// Bytes that wait for the client.
+    fn queued_bytes(&self, slot: Slot) -> usize;
+
     /// Replaces [`SessionInfo::details`].
     fn set_details(&mut self, slot: Slot, details: Vec<(String, OwnedValue)>);
 
@@ -56,7 +59,7 @@ pub trait SessionTable: Clients {
         let SessionInfo { id, identity, details: added, .. } = self.joined(slot);
         let mut details = vec![
             ("session".to_owned(), id.into()),
-            ("authid".to_owned(), (*identity.authid).into()),
+            ("authid".to_owned(), identity.shown_authid().into()),
             ("authrole".to_owned(), (*identity.authrole).into()),
             ("authmethod".to_owned(), identity.authmethod().into()),
             ("authprovider".to_owned(), identity.authprovider().into()),

@@ -244,8 +244,12 @@ impl Machine for Shard {
 
     /// The connection's bytes to send, after [`Output::Send`].
     fn take_send(&mut self, conn: ConnId) -> SendBuf {
-        let Sessions { router: Router { cx, .. }, pushback, .. } = &mut self.sessions;
+        let Sessions { router: Router { cx, .. }, pushback, meta, .. } = &mut self.sessions;
         let rest = if pushback.has_crowds() { pushback.split(cx, conn) } else { None };
+        if meta.is_observing() && cx.clients.get(conn).is_some_and(|it| it.away.is_none()) {
+            service::observing::output(&mut self.sessions, conn.slot, None);
+        }
+        let cx = &mut self.sessions.router.cx;
         let buf = cx.clients.take_queue(&mut cx.env, conn);
         let buf = buf.unwrap_or_else(|| cx.relay.take_send(&mut cx.env, conn));
         if let Some(rest) = rest {
@@ -395,6 +399,7 @@ impl Machine for Shard {
             }
             FeedDown::Retained(topics) => router.broker.take_retained(&mut router.cx, topics),
             FeedDown::Policy(policy) => self.sessions.take_policy(&policy),
+            FeedDown::Bans(update) => self.sessions.take_bans(&update),
             FeedDown::Apis(table) => self.gateway.set_apis(&mut router.cx.clients, table),
             FeedDown::Login(answer) if self.gateway.checks_password_of(answer.conn) => {
                 self.gateway.password_checked(&mut self.sessions, *answer);

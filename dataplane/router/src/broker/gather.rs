@@ -53,6 +53,11 @@ impl Filtered {
 }
 
 impl Topic {
+    /// Whether any subscriber has options, as MQTT clients do.
+    pub(crate) const fn has_options(&self) -> bool {
+        self.filtered.is_some()
+    }
+
     /// Whether all subscribers have options.
     #[inline]
     pub(super) fn takes_messages(&self) -> bool {

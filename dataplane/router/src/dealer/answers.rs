@@ -139,7 +139,7 @@ impl Dealer {
             self.move_deadline(slot, request, |(_, time)| (cx.env.now + time, time));
         } else {
             let Some(call) = party.calls.remove(&request) else { return };
-            self.call_ended(slot, request, &call);
+            self.call_ended(cx, (slot, request), &call, &answering.kind);
         }
         cx.env.metrics.count(Counter::Results);
         let (error, text) = match cx.clients.answer(&mut cx.env, slot, request, answering) {
@@ -162,11 +162,16 @@ impl Dealer {
 
     /// Updates the counters and deadlines when a call of a local session ends.
     #[inline]
-    pub(super) fn call_ended(&mut self, slot: Slot, request: u64, call: &Call) {
+    pub(super) fn call_ended(
+        &mut self,
+        cx: &mut Context<impl Clients>,
+        (slot, request): (Slot, u64),
+        call: &Call,
+        answer: &Answer<'_>,
+    ) {
         self.open -= 1;
-        if call.terms.is(Terms::RECEIVE_PROGRESS) {
-            let session = self.party(slot).session;
-            self.streams.remove(&(session, request));
+        if call.terms.is(Terms::RECEIVE_PROGRESS | Terms::WATCHED) {
+            self.end_rare_call(cx, (slot, request), answer);
         }
         if let Some((at, token)) = call.deadline {
             self.deadlines.remove(at, token);

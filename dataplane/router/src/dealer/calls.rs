@@ -14,7 +14,7 @@ use crate::relay::lanes::Queued;
 use crate::routes::resolve::Callee;
 use crate::values::details::Details;
 use crate::values::options::is_passthru;
-use crate::values::{Abilities, Calling, RealmIndex, Route};
+use crate::values::{Abilities, Answer, Calling, RealmIndex, Route};
 use base::ids::{ID_MAX, Match, ShardId};
 use base::uri::order_name;
 use codec::wamp::Payload;
@@ -425,10 +425,8 @@ impl Dealer {
         }
         let (route, wanted) = (call.route, call.terms);
         // The options of the first CALL apply to all.
-        let terms = Terms {
-            flags: wanted.flags & !(Terms::PROGRESS | Terms::CHOICE) | calling.terms.flags & Terms::PROGRESS,
-            ..wanted
-        };
+        let kept = wanted.flags & !(Terms::PROGRESS | Terms::CHOICE | Terms::WATCHED);
+        let terms = Terms { flags: kept | calling.terms.flags & Terms::PROGRESS, ..wanted };
         self.continue_on(cx, route, &Calling { terms, ..*calling });
     }
 
@@ -553,6 +551,7 @@ pub(super) fn refuse_call(
     text: &str,
 ) {
     cx.env.metrics.count(Counter::CallsFailed);
+    cx.spans.end_call(&mut cx.env, slot, request, Answer::Error(error));
     cx.tell(slot, Tell::Refused { what: Request::Call, request, error, text });
 }
 

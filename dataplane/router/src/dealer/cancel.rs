@@ -10,7 +10,7 @@ use crate::dealer::shared::is_shared;
 use crate::env::ShardEnv;
 use crate::error::RouterError;
 use crate::mesh::{Caller, CancelMode, Item, Owner};
-use crate::values::Route;
+use crate::values::{Answer, Route};
 use identity::Slot;
 use model::metrics::Counter;
 use std::time::{Duration, Instant};
@@ -55,7 +55,7 @@ impl Dealer {
         let party = self.party(slot);
         let owner = Owner { shard: cx.env.me, slot, session: party.session };
         let Some(call) = party.calls.remove(&request) else { return };
-        self.call_ended(slot, request, &call);
+        self.call_ended(cx, (slot, request), &call, &Answer::Error(error));
         refuse_call(cx, slot, request, error, text);
         let cancel =
             Cancel { caller: Caller { owner, request }, mode, timeout: error == RouterError::Timeout };

@@ -12,6 +12,7 @@ pub mod queue;
 pub mod slots;
 pub mod text;
 pub mod timers;
+pub mod traffic;
 
 use crate::env::claims::Claims;
 use crate::env::config::RouterConfig;
@@ -20,6 +21,7 @@ use crate::env::neighbours::Neighbours;
 use crate::env::nodes::Nodes;
 use crate::env::pool::Pool;
 use crate::env::timers::{TICK, Tick};
+use crate::env::traffic::Sampler;
 use crate::jobs::{Budget, LONG_PAUSE};
 use crate::mesh::{Batch, Feeder};
 use crate::uplink::{Channel, FeedUp};
@@ -69,6 +71,8 @@ pub struct ShardEnv {
     pub draining: bool,
     /// A drain with a pause or a pace has begun. `draining` is its last stage.
     pub is_stopping: bool,
+    /// Set while somebody watches the traffic of a realm.
+    pub sampler: Option<Box<Sampler>>,
     start: Instant,
     /// Shards read no clock: this is one reading of the time since 1970-01-01 UTC, and when it was taken.
     clock: (Duration, Instant),
@@ -98,6 +102,7 @@ impl ShardEnv {
             partial_bytes: 0,
             draining: false,
             is_stopping: false,
+            sampler: None,
             start: now,
             clock: (Duration::ZERO, now),
             last_token: 0,
@@ -134,6 +139,18 @@ impl ShardEnv {
     pub fn unix_ms(&self) -> u64 {
         let (unix, at) = self.clock;
         (unix + self.now.saturating_duration_since(at)).as_millis() as u64
+    }
+
+    /// Nanoseconds since 1970-01-01 UTC.
+    pub(crate) fn unix_ns(&self) -> u64 {
+        let (unix, at) = self.clock;
+        (unix + self.now.saturating_duration_since(at)).as_nanos() as u64
+    }
+
+    /// Microseconds since 1970-01-01 UTC.
+    pub fn unix_us(&self) -> u64 {
+        let (unix, at) = self.clock;
+        (unix + self.now.saturating_duration_since(at)).as_micros() as u64
     }
 
     /// A number that this shard has not used before.

@@ -16,7 +16,7 @@ use crate::mesh::{Caller, Item};
 use crate::meta::changes::PendingChange;
 use crate::meta::query::{Op, Part, Query};
 use crate::meta::survey::Survey;
-use crate::meta::{Meta, events};
+use crate::meta::{Meta, events, retained};
 use crate::sessions::SessionTable;
 use crate::values::RealmIndex;
 use base::deadlines::Deadlines;
@@ -44,6 +44,10 @@ const LIGHT_QUERIES_MAX: usize = 16_384;
 const EVENT_QUERIES_MAX: usize = 32;
 /// The same for one session.
 const EVENT_QUERIES_OF_SESSION_MAX: usize = 8;
+/// Stands among the deadlines of queries for that of [`Meta::review`]. No query has this token.
+const REVIEW: u64 = 0;
+/// The same for the interval of the statistics.
+const STATISTICS: u64 = u64::MAX;
 
 const _: () = assert!(EVENT_QUERIES_OF_SESSION_MAX < EVENT_QUERIES_MAX && EVENT_QUERIES_MAX < QUERIES_MAX);
 const _: () = assert!(GUEST_QUERY_TIME.as_millis() < QUERY_TIME.as_millis());
@@ -58,6 +62,8 @@ pub enum Asker {
     Control(model::uplink::ReplyTo),
     /// The router itself, for the change with this number, which is also the query token.
     Change(u64),
+    /// The router itself, for the subscribers to a realm's statistics. Only this node is asked.
+    Statistics(RealmIndex),
 }
 
 impl Asker {
@@ -66,7 +72,7 @@ impl Asker {
         match self {
             Self::Session(_) | Self::Control(_) => false,
             Self::Node { .. } => matches!(query.op, Op::GetRoute),
-            Self::Change(_) => true,
+            Self::Change(_) | Self::Statistics(_) => true,
         }
     }
 }
@@ -111,6 +117,10 @@ impl Queries {
         self.deadlines.earliest()
     }
 
+    pub(super) fn review_at(&mut self, at: Instant) {
+        self.deadlines.insert(at, REVIEW);
+    }
+
     fn has_room(&self, asker: Asker, query: &Query) -> bool {
         let about_events = || self.open.values().filter(|open| open.query.op.is_about_events());
         let of_session = |open: &&OpenQuery| match (open.asker, asker) {
@@ -124,6 +134,10 @@ impl Queries {
             && (!query.op.is_about_events()
                 || about_events().count() < EVENT_QUERIES_MAX
                     && about_events().filter(of_session).count() < EVENT_QUERIES_OF_SESSION_MAX)
+    }
+
+    pub(super) fn set_statistics_timer(&mut self, at: Instant) {
+        self.deadlines.insert(at, STATISTICS);
     }
 
     /// Whether somebody still waits for the answer.
@@ -166,8 +180,10 @@ impl Meta {
                 batch.push(Item::Ask { realm, token, query });
             }
             shards = shards.union(env.others());
-            // A query of another node stays in this one.
-            let live = if matches!(asker, Asker::Node { .. }) { NodeSet::EMPTY } else { env.nodes.live() };
+            // A query of another node stays in this one, and so does one about retained events.
+            let is_local = matches!(asker, Asker::Node { .. } | Asker::Statistics(_))
+                || retained::Terms::of(&query).is_some();
+            let live = if is_local { NodeSet::EMPTY } else { env.nodes.live() };
             let reached = live.iter().filter(|node| relay.ask(env, *node, realm, token, &packed));
             reached.for_each(|node| nodes.insert(node));
             part.partial |= nodes != live;
@@ -294,7 +310,11 @@ impl Meta {
     /// Answers queries whose time is up with the parts that have arrived.
     pub fn end_late_queries(&mut self, router: &mut Router<impl SessionTable>) {
         while let Some((token, ())) = self.queries.deadlines.pop_due(router.cx.env.now) {
-            if let Some(open) = self.queries.take(token) {
+            if token == REVIEW {
+                self.review(router);
+            } else if token == STATISTICS {
+                self.publish_statistics(router);
+            } else if let Some(open) = self.queries.take(token) {
                 self.finish(router, open.asker, &open.query, Some(Part { partial: true, ..open.part }));
             }
         }
@@ -320,6 +340,7 @@ impl Meta {
             }
             Asker::Control(to) => Self::reply_to_control(router, to, query, part),
             Asker::Change(number) => self.finish_change(router, number, &part.unwrap_or_else(Part::missing)),
+            Asker::Statistics(realm) => self.take_counters(router, realm, &part.unwrap_or_else(Part::missing)),
         }
     }
 }

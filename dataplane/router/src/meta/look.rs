@@ -2,12 +2,12 @@
 
 use crate::dispatch::Router;
 use crate::error::RouterError;
-use crate::meta::Meta;
 use crate::meta::endings::{Ending, SessionFilter};
 use crate::meta::history::start_event_search;
 use crate::meta::query::{Op, Part, Query, RouteInfo};
-use crate::meta::searches::{Place, SEARCH_TIME, Search};
+use crate::meta::searches::{Leaders, Place, SEARCH_TIME, Search};
 use crate::meta::survey::{Subject, Survey};
+use crate::meta::{Meta, topics, traffic};
 use crate::routes::precedence::precedence;
 use crate::sessions::SessionTable;
 use crate::values::RealmIndex;
@@ -36,6 +36,9 @@ impl Meta {
         query: &Query,
         asker: (ShardId, u64),
     ) -> Option<Part> {
+        if let Some(terms) = super::retained::Terms::of(query) {
+            return Some(terms.answer(router, realm));
+        }
         let survey = Survey::of(query);
         let (part, selection) = match query.op {
             Op::KillByAuthid | Op::KillByAuthrole | Op::KillAll => {
@@ -51,6 +54,7 @@ impl Meta {
             (Op::ListSessions, ..) | (_, Some(Subject::Sessions), _) => Place::Sessions(query.after),
             (Op::ListRoutes, ..) => Place::Routes(query.after, u32::MAX),
             (_, Some(Subject::Routes), _) => Place::Routes(0, u32::MAX),
+            (_, Some(Subject::LeadingRoutes), _) => Place::Holders(0, Leaders::new()),
             _ => return Some(part),
         };
         let until = router.cx.env.now + SEARCH_TIME;
@@ -75,6 +79,7 @@ impl Meta {
                 part = session.and_then(|slot| modify_details(router, slot, query)).unwrap_or(part)
             }
             Op::MatchRoutes => part = match_routes(router, realm, query),
+            Op::Statistics => part = super::statistics::counters(router, realm, query.limit),
             Op::GetRoute => {
                 router.routes_of(query.kind, realm, query.id).iter().for_each(|it| part.add_route(it.info()));
                 part.count = part.routes.len() as u64;
@@ -82,13 +87,21 @@ impl Meta {
             Op::CountPeers | Op::ListPeers | Op::RemovePeer => part = peers(router, realm, query),
             Op::Survey => match Survey::of(query).map(|survey| (survey.subject, survey)) {
                 None => part.partial = true,
-                Some((Subject::Sessions | Subject::Routes, _)) => {}
+                Some((Subject::Sessions | Subject::Routes | Subject::LeadingRoutes, _)) => {}
+                Some((Subject::NamedRoutes, survey)) => part = survey.named_routes(router, realm),
                 Some((Subject::Refusals, survey)) => part = survey.refusals(router),
+                Some((Subject::Flapping { .. }, survey)) => part = survey.flapping(router, realm, &self.flapping),
                 Some((Subject::Shards, survey)) => part = survey.shard(router),
                 Some((Subject::Nodes, survey)) => part = survey.node(router),
                 Some((Subject::Shed, survey)) => self.shed = survey.shed(router).or(self.shed),
                 Some((Subject::Trace, _)) => part = self.traces.page(router, realm, query),
-                Some((Subject::TraceStart, _)) => part = self.traces.start(router, realm, query),
+                Some((Subject::TraceStart, _)) => {
+                    part = self.traces.start(router, realm, query);
+                    self.begin_observing(router);
+                }
+                Some((Subject::Watch, survey)) => part = self.watch(router, realm, survey),
+                Some((Subject::Traffic, survey)) => part = traffic::traffic(router, realm, survey),
+                Some((Subject::Topics, survey)) => part = topics::topics(router, realm, survey),
             },
             _ => {}
         }

@@ -11,15 +11,23 @@ mod changes;
 mod control;
 pub mod endings;
 mod events;
+pub mod flapping;
 pub mod gather;
 mod history;
 mod look;
+mod observing;
 pub mod procedures;
 pub mod query;
+mod retained;
+mod rows;
 pub(crate) mod searches;
+mod spelling;
+mod statistics;
 mod survey;
 mod tables;
-mod traces;
+mod topics;
+pub mod traces;
+mod traffic;
 
 pub(crate) use endings::Ending;
 use foldhash::fast::RandomState;
@@ -35,9 +43,12 @@ pub struct Meta {
     /// Searches that continue in later turns, in the order of their next slices.
     pub searches: VecDeque<Search>,
     pub endings: Vec<Ending>,
+    pub flapping: flapping::Flapping,
+    statistics: statistics::Statistics,
     /// An operator's request that the shard has not begun yet.
     pub shed: Option<endings::Shed>,
     pub traces: Traces,
+    is_observing: bool,
 }
 
 impl Meta {

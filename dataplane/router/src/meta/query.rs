@@ -5,6 +5,7 @@
 
 use crate::broker::history::event::Event;
 use crate::meta::history::{EVENTS_BYTES_MAX, EVENTS_MAX, is_reverse, merge};
+use crate::meta::rows::{self, Keep};
 use base::ids::{Match, RouteKind, is_wamp_id};
 use base::limits::URI_BYTES_MAX;
 use codec::wamp::{OwnedValue, Serializer};
@@ -48,13 +49,15 @@ pub enum Op {
     FindEvents = 14,
     /// Events of a history that the filter in `details` selects.
     GetEvents = 15,
+    /// A row of counters for each shard. It is never sent to another node.
+    Statistics = 16,
     /// Rows for the console, by the terms in `details`. It travels as [`Op::CountPeers`], which otherwise has
     /// no details: release 0.1.0 sends and expects that form, and ends the circuit over an unknown number.
-    Survey = 16,
+    Survey = 17,
 }
 
 impl Op {
-    const ALL: [Self; 16] = [
+    const ALL: [Self; 17] = [
         Self::CountSessions,
         Self::ListSessions,
         Self::GetSession,
@@ -71,6 +74,7 @@ impl Op {
         Self::RemovePeer,
         Self::FindEvents,
         Self::GetEvents,
+        Self::Statistics,
     ];
 
     pub(crate) const fn is_about_events(self) -> bool {
@@ -268,6 +272,9 @@ impl Part {
         }
         match other.details {
             Some(OwnedValue::Dict(rows)) if query.op == Op::Survey => {
+                self.add_rows(rows.into_iter().take(query.limit), query.limit, Keep::of(&query.details));
+            }
+            Some(OwnedValue::Dict(rows)) if query.op == Op::Statistics => {
                 rows.into_iter().for_each(|(key, row)| self.add_row(key, row, query.limit));
             }
             details => self.details = self.details.take().or(details),
@@ -279,22 +286,20 @@ impl Part {
         self.details.as_ref().and_then(OwnedValue::as_dict).unwrap_or_default()
     }
 
-    /// Adds a row of a survey and keeps the first `limit`. Rows with one key add up their `holders`.
+    /// Adds a row of a survey and keeps the first `limit`. Rows with one key merge.
     pub(crate) fn add_row(&mut self, key: String, row: OwnedValue, limit: usize) {
-        let OwnedValue::Dict(rows) = self.details.get_or_insert(OwnedValue::Dict(Vec::new())) else { return };
-        match rows.binary_search_by(|(known, _)| known.cmp(&key)) {
-            Ok(at) => {
-                if let OwnedValue::Dict(known) = &mut rows[at].1
-                    && let Some((_, OwnedValue::UInt(sum))) =
-                        known.iter_mut().find(|(name, _)| name == "holders")
-                {
-                    *sum = sum.saturating_add(row.get("holders").and_then(OwnedValue::as_u64).unwrap_or(0));
-                }
-            }
-            Err(at) => rows.insert(at, (key, row)),
-        }
-        self.more |= rows.len() > limit;
-        rows.truncate(limit);
+        self.add_rows([(key, row)], limit, Keep::FirstKeys);
+    }
+
+    pub(super) fn add_rows(
+        &mut self,
+        new: impl IntoIterator<Item = (String, OwnedValue)>,
+        limit: usize,
+        keep: Keep,
+    ) {
+        let OwnedValue::Dict(all) = self.details.get_or_insert(OwnedValue::Dict(Vec::new())) else { return };
+        new.into_iter().for_each(|(key, row)| rows::insert(all, key, row));
+        self.more |= keep.trim(all, limit);
     }
 
     /// Sorts each list, removes duplicates and keeps the smallest `limit` ids.

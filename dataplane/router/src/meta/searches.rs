@@ -11,19 +11,29 @@ use crate::broker::history::log::Selection;
 use crate::dispatch::Router;
 use crate::meta::Meta;
 use crate::meta::query::{Op, Part, Query};
+use crate::meta::rows::Keep;
+use crate::meta::spelling::Sought;
 use crate::meta::survey::Survey;
 use crate::sessions::SessionTable;
 use crate::values::RealmIndex;
 use base::ids::{RouteKind, ShardId};
+use codec::wamp::OwnedValue;
 use model::metrics::Counter;
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::time::{Duration, Instant};
 
 /// Cost of checking a session, route or event.
 const CHECK_NS: usize = 200;
+/// The same for a survey that sorts, and so builds a key for each.
+const SORT_NS: usize = 1_000;
 /// Limit on waiting searches of a shard; beyond it a search ends after its first slice.
 const SEARCHES_MAX: usize = 64;
 /// Time limit of a search. After it nobody waits for the result.
 pub(super) const SEARCH_TIME: Duration = Duration::from_secs(2);
+
+/// The holders and ids of the routes with the most holders so far.
+pub(super) type Leaders = BinaryHeap<Reverse<(usize, u64)>>;
 
 #[derive(Debug)]
 pub(super) enum Place {
@@ -31,6 +41,8 @@ pub(super) enum Place {
     Sessions(u64),
     /// After the route with this id and index.
     Routes(u64, u32),
+    /// After the routes with this id.
+    Holders(u64, Leaders),
     Events(Selection),
 }
 
@@ -92,18 +104,21 @@ impl Meta {
 impl Search {
     /// Runs one slice. Returns whether the search is finished.
     fn slice(&mut self, router: &mut Router<impl SessionTable>) -> bool {
-        let steps = router.cx.env.budget.steps(CHECK_NS);
+        let check_ns =
+            if Survey::of(&self.query).is_some_and(Survey::has_options) { SORT_NS } else { CHECK_NS };
+        let steps = router.cx.env.budget.steps(check_ns);
         let mut checks = steps;
         let done = match self.place {
             Place::Sessions(_) => self.search_sessions(router, &mut checks),
             Place::Routes(..) => self.search_routes(router, &mut checks),
+            Place::Holders(..) => self.search_holders(router, &mut checks),
             Place::Events(_) => self.search_events(router, &mut checks),
         };
         if self.query.op == Op::Survey {
             self.part.count += (steps - checks) as u64;
         }
         // A slice without anything to check has a cost too.
-        router.cx.env.budget.spend((steps - checks + 1) * CHECK_NS);
+        router.cx.env.budget.spend((steps - checks + 1) * check_ns);
         done
     }
 
@@ -120,7 +135,8 @@ impl Search {
             let Some(session) = router.cx.clients.open_in(*realm, slot) else { continue };
             if let Some(survey) = survey {
                 survey.check_session(router, slot, &session, part);
-                if part.more {
+                // In the order of ids, the page is complete.
+                if part.more && !survey.has_options() {
                     break;
                 }
                 continue;
@@ -150,7 +166,8 @@ impl Search {
     /// Routes held by local sessions, by ascending id, in a list for each policy.
     fn search_routes(&mut self, router: &Router<impl SessionTable>, checks: &mut usize) -> bool {
         let Self { realm, query, place: Place::Routes(id, index), part, .. } = self else { return true };
-        let survey = Survey::of(query);
+        let space = router.cx.routes.realms[*realm].rules.space();
+        let survey = Survey::of(query).map(|survey| (survey, Sought::new(space, survey.search)));
         let ids = if query.kind == RouteKind::Topic { router.broker.ids() } else { &router.dealer.ids };
         for (next, at) in ids.after((*id, *index)) {
             if *checks == 0 {
@@ -159,8 +176,8 @@ impl Search {
             *checks -= 1;
             (*id, *index) = (next, at);
             let Some(route) = router.route_at(query.kind, *realm, at) else { continue };
-            if let Some(survey) = survey {
-                survey.check_route(router, next, &route, part);
+            if let Some((survey, sought)) = &survey {
+                survey.check_route(router, (space, sought), next, &route, part);
                 continue;
             }
             let ids = &mut part.ids[route.policy as usize];
@@ -172,6 +189,30 @@ impl Search {
             }
         }
         part.bound(query.limit);
+        true
+    }
+
+    /// The routes with the most local holders, as rows that have only a rank.
+    fn search_holders(&mut self, router: &Router<impl SessionTable>, checks: &mut usize) -> bool {
+        let Self { realm, query, place: Place::Holders(id, leaders), part, .. } = self else { return true };
+        let Some(survey) = Survey::of(query) else { return true };
+        let sought = Sought::new(router.cx.routes.realms[*realm].rules.space(), survey.search);
+        let ids = if query.kind == RouteKind::Topic { router.broker.ids() } else { &router.dealer.ids };
+        while let Some((next, _)) = ids.after((*id, u32::MAX)).next() {
+            if *checks == 0 {
+                return false;
+            }
+            *checks -= 1;
+            *id = next;
+            let routes = router.routes_of(query.kind, *realm, next);
+            if routes.first().is_some_and(|route| survey.wants_route(router, &sought, next, route)) {
+                leaders.push(Reverse((routes.iter().map(|route| route.holders.len()).sum(), next)));
+                part.more |= leaders.len() > survey.limit() && leaders.pop().is_some();
+            }
+        }
+        let rank = |holders: usize| OwnedValue::dict([("rank", holders as f64)]);
+        let rows = leaders.drain().map(|Reverse((holders, id))| (id.to_string(), rank(holders)));
+        part.add_rows(rows, survey.limit(), Keep::Leaders);
         true
     }
 

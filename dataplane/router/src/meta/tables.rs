@@ -16,17 +16,21 @@ pub(super) struct LocalRoute<'a> {
     /// Invocation policy; empty for a topic.
     pub invoke: &'static str,
     pub holders: &'a [Slot],
+    /// An MQTT client is among the holders.
+    pub is_mqtt: bool,
 }
 
 impl<'a> LocalRoute<'a> {
     pub fn of_topic(topic: &'a Topic) -> Self {
         let Topic { policy, created_ms, .. } = *topic;
-        Self { policy, uri: &topic.uri, created_ms, invoke: "", holders: &topic.subscribers }
+        let (holders, is_mqtt) = (&topic.subscribers, topic.has_options());
+        Self { policy, uri: &topic.uri, created_ms, invoke: "", holders, is_mqtt }
     }
 
     fn of_procedure(held: &'a Procedure) -> Self {
         let (invoke, holders) = (held.options.wish.invoke.name(), std::slice::from_ref(&held.callee));
-        Self { policy: held.key.policy, uri: &held.key.uri, created_ms: held.created_ms, invoke, holders }
+        let (policy, created_ms) = (held.key.policy, held.created_ms);
+        Self { policy, uri: &held.key.uri, created_ms, invoke, holders, is_mqtt: false }
     }
 
     pub fn info(&self) -> RouteInfo {

@@ -1,14 +1,15 @@
-//! Traces: the messages that a session sends within a short time, without their payloads.
+//! Traces: the messages from and to a session within a short time, without their payloads.
 //!
-//! A traced session is screened, so the quick path knows nothing of traces. Its first message after the end
-//! takes it back there. A trace outlives its session, until a newer one needs its place.
+//! A traced session is screened, so the quick path knows nothing of traces. Messages to it are read from its
+//! queue. A trace outlives its session, until a newer one needs its place.
 
 use crate::dispatch::Router;
 use crate::meta::query::{Part, Query};
+use crate::meta::spelling::as_mqtt;
 use crate::meta::survey::ROWS_MAX;
 use crate::sessions::SessionTable;
 use crate::values::RealmIndex;
-use base::ids::RealmId;
+use base::ids::{RealmId, RouteKind};
 use codec::wamp::OwnedValue;
 use identity::Slot;
 use std::collections::VecDeque;
@@ -37,16 +38,29 @@ struct Trace {
     until: Option<Instant>,
     total: u64,
     /// The latest first.
-    messages: VecDeque<Sent>,
+    messages: VecDeque<Noted>,
 }
 
 #[derive(Debug)]
-struct Sent {
+struct Noted {
     number: u64,
     at_ms: u64,
+    is_to_session: bool,
     kind: &'static str,
     uri: Option<String>,
+    /// The URI as MQTT writes it, if the session speaks that.
+    mqtt: Option<String>,
     bytes: usize,
+}
+
+/// The topic, procedure or error that a message names.
+pub enum About {
+    Nothing,
+    Uri(String),
+    /// As MQTT writes it.
+    Topic(String),
+    /// A subscription or registration, by its id.
+    Route(RouteKind, u64),
 }
 
 /// The kind of a message and its URI.
@@ -61,16 +75,45 @@ impl Traces {
     #[inline]
     pub fn record_named(
         &mut self,
-        router: &mut Router<impl SessionTable>,
+        router: &Router<impl SessionTable>,
         slot: Slot,
-        message: Named<'_>,
+        (kind, uri): Named<'_>,
         bytes: usize,
     ) {
-        let is_of_slot =
-            |trace: &&mut Trace| trace.until.is_some() && trace.session == router.cx.clients.joined(slot).id;
-        if let Some(trace) = self.0.iter_mut().find(is_of_slot) {
-            trace.record(router, message, bytes);
+        if let Some(trace) = self.running(router, slot) {
+            let about = uri.map_or(About::Nothing, |uri| About::Uri(uri.to_owned()));
+            trace.record(router, (slot, false), (kind, about), bytes);
         }
+    }
+
+    /// Notes a message to the session in `slot` if it is traced.
+    pub fn record_sent(
+        &mut self,
+        router: &Router<impl SessionTable>,
+        slot: Slot,
+        message: (&'static str, About),
+        bytes: usize,
+    ) {
+        if let Some(trace) = self.running(router, slot) {
+            trace.record(router, (slot, true), message, bytes);
+        }
+    }
+
+    #[inline]
+    fn running(&mut self, router: &Router<impl SessionTable>, slot: Slot) -> Option<&mut Trace> {
+        let is_running = |trace: &&mut Trace| trace.until.is_some_and(|until| until > router.cx.env.now);
+        self.0.iter_mut().filter(is_running).find(|it| it.session == router.cx.clients.joined(slot).id)
+    }
+
+    /// Takes the sessions of ended traces back to the quick path. Returns whether any trace still runs.
+    pub(super) fn expire(&mut self, router: &mut Router<impl SessionTable>) -> bool {
+        for trace in self.0.iter_mut().filter(|trace| trace.until.is_some()) {
+            if trace.time_left(router).is_zero() {
+                trace.until = None;
+                outdate_rules(router, trace.session);
+            }
+        }
+        self.0.iter().any(|trace| trace.until.is_some())
     }
 
     /// Starts a trace, in place of the session's last one. The part counts the session if it is here, and has
@@ -126,20 +169,31 @@ impl Trace {
     }
 
     #[cold]
-    fn record(&mut self, router: &mut Router<impl SessionTable>, (kind, uri): Named<'_>, bytes: usize) {
-        if self.time_left(router).is_zero() {
-            self.until = None;
-            return outdate_rules(router, self.session);
-        }
-        let uri = uri.map(|uri| uri.chars().take(URI_CHARS_MAX).collect());
+    fn record(
+        &mut self,
+        router: &Router<impl SessionTable>,
+        (slot, is_to_session): (Slot, bool),
+        (kind, about): (&'static str, About),
+        bytes: usize,
+    ) {
+        let session = router.cx.clients.joined(slot);
+        let space = router.cx.routes.realms[session.realm].rules.space();
+        let uri = match about {
+            About::Nothing => None,
+            About::Uri(uri) => Some(uri),
+            About::Topic(topic) => space.uri(&topic, &mut String::new()).ok().map(str::to_owned),
+            About::Route(of, id) => router.routes_of(of, session.realm, id).first().map(|it| it.uri.into()),
+        };
+        let mqtt = session.client_id.and(uri.as_deref()).and_then(|uri| as_mqtt(space, uri));
+        let [uri, mqtt] = [uri, mqtt].map(|name| name.map(|it| it.chars().take(URI_CHARS_MAX).collect()));
         self.total += 1;
         self.messages.truncate(MESSAGES_MAX - 1);
         let (number, at_ms) = (self.total, router.cx.env.unix_ms());
-        self.messages.push_front(Sent { number, at_ms, kind, uri, bytes });
+        self.messages.push_front(Noted { number, at_ms, is_to_session, kind, uri, mqtt, bytes });
     }
 }
 
-impl Sent {
+impl Noted {
     /// Falls with time, and always has ten digits.
     const fn key(&self) -> u64 {
         9_999_999_999_u64.saturating_sub(self.number)
@@ -149,8 +203,10 @@ impl Sent {
         OwnedValue::dict([
             ("number", OwnedValue::from(self.number)),
             ("at_ms", self.at_ms.into()),
+            ("direction", if self.is_to_session { "out" } else { "in" }.into()),
             ("kind", self.kind.into()),
             ("uri", self.uri.as_deref().map_or(OwnedValue::Null, OwnedValue::from)),
+            ("mqtt", self.mqtt.as_deref().map_or(OwnedValue::Null, OwnedValue::from)),
             ("bytes", self.bytes.into()),
         ])
     }

@@ -18,6 +18,7 @@ pub(crate) mod logins;
 pub(crate) mod long_batches;
 pub(crate) mod mqtt;
 pub(crate) mod outbound;
+pub(crate) mod outgoing;
 pub(crate) mod pipelines;
 pub(crate) mod queues;
 mod ready;

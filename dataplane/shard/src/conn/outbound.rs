@@ -92,6 +92,15 @@ impl Outbound {
         self.has_no_events &= other.has_no_events;
     }
 
+    /// The frames that [`Outbound::split`] would keep, in pieces of whole frames.
+    pub fn frames(&self, bytes_min: usize) -> impl Iterator<Item = &[u8]> {
+        let pieces = self.queue.head.iter().map(Segment::as_slice).chain([&self.queue.tail[..]]);
+        pieces.scan(0, move |bytes: &mut usize, piece| {
+            let start = std::mem::replace(bytes, *bytes + piece.len());
+            (start < bytes_min).then(|| piece.get(self.unframed.saturating_sub(start)..).unwrap_or_default())
+        })
+    }
+
     /// Keeps the first frames, at least `bytes_min` bytes, and returns the rest, if any.
     pub fn split(&mut self, bytes_min: usize) -> Option<Self> {
         let mut bytes = 0;

@@ -42,6 +42,10 @@ impl SessionTable for Conns {
         transport_details(self.peek(slot))
     }
 
+    fn queued_bytes(&self, slot: Slot) -> usize {
+        self.peek(slot).queued_bytes()
+    }
+
     fn set_details(&mut self, slot: Slot, details: Vec<(String, OwnedValue)>) {
         self.session(slot).details = details;
     }

@@ -5,8 +5,8 @@ use crate::conn::{Conn, Phase};
 use crate::http::staged::{Form, Staged};
 use crate::http::{Requester, Serving};
 use crate::output::Flow;
-use crate::service::Sessions;
 use crate::service::frontends::Frontends;
+use crate::service::{Sessions, observing};
 use crate::wamp::messages;
 use base::limits::LOGIN_MESSAGE_BYTES_MAX;
 use codec::http::{Content, Kind, Opening, Problem, TransportId, answer};
@@ -264,8 +264,13 @@ impl<F: Frontends> Serving<'_, F> {
             return;
         }
         if transport.staged.is_empty() && queued > 0 && transport.waiting.is_some() {
+            if self.sessions.meta.is_observing() {
+                observing::output(self.sessions, slot, None);
+            }
+            let cx = &mut self.sessions.router.cx;
             transport.staged = Staged::new(cx.clients.stage_queue(&mut cx.env, slot));
         }
+        let cx = &mut self.sessions.router.cx;
         if transport.staged.is_empty() {
             // A polling client gets time to close the transport itself; others see the end of the stream.
             let lingers = transport.kind == Kind::LongPoll && !cx.env.draining;

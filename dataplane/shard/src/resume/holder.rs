@@ -7,6 +7,7 @@ use crate::pushback::memory::Memory;
 use crate::resume::ask::Ask;
 use crate::resume::{FRAMES_WINDOW, Resuming};
 use crate::service::frontends::Frontends;
+use crate::service::observing;
 use crate::service::procedures::{coordination, testaments};
 use crate::wamp::{login, messages, refused};
 use codec::transport::{FrameKind, write_header};
@@ -226,6 +227,9 @@ impl<F: Frontends> Resuming<'_, F> {
         }
         away.in_flight = true;
         let frames = cx.clients.take_front(&mut cx.env, slot, FRAMES_WINDOW);
+        if self.sessions.meta.is_observing() {
+            observing::output(self.sessions, slot, Some(&frames));
+        }
         self.sessions.relieve(slot);
         self.send_to_tunnel(carrier, ToTunnel::Frames, &frames);
     }

@@ -8,6 +8,7 @@
 //! ```
 
 pub(crate) mod authorizer;
+mod bans;
 mod binding;
 pub(crate) mod endings;
 pub(crate) mod frontends;
@@ -16,12 +17,15 @@ pub(crate) mod joining;
 mod leaving;
 mod limits;
 pub(crate) mod logins;
+pub(crate) mod observing;
 mod permissions;
+pub(crate) mod presence;
 pub(crate) mod procedures;
 pub(crate) mod questions;
 mod requests;
 mod rotation;
 mod rules;
+mod spans;
 pub(crate) mod users;
 
 use crate::conn::Conn;
@@ -38,6 +42,7 @@ use crate::service::users::Users;
 use crate::session::Session;
 use identity::Slot;
 use model::metrics::Counter;
+use model::security::ban::Bans;
 use model::uplink::Class;
 use router::Router;
 use router::meta::Meta;
@@ -56,6 +61,9 @@ pub(crate) struct Sessions<F> {
     /// Sessions being ended together, in order of arrival.
     endings: VecDeque<EndingProgress>,
     users: Users,
+    bans: Bans,
+    /// A session that is ending, and why.
+    end_reason: Option<(u64, presence::Reason)>,
     limited: Limited,
     questions: Questions,
     holds: HoldQueues,
@@ -76,6 +84,8 @@ impl<F: Frontends> Sessions<F> {
             rotations: KeyRotations::default(),
             endings: VecDeque::new(),
             users: Users::default(),
+            bans: Bans::default(),
+            end_reason: None,
             limited: Limited::default(),
             questions: Questions::default(),
             holds: HoldQueues::default(),
@@ -153,6 +163,7 @@ impl<F: Frontends> Sessions<F> {
             ("topics of realms", of_realms(|realm| realm.topics.len() - realm.kept.len())),
             ("procedures of realms", of_realms(|realm| realm.procedures.len())),
             ("bytes of incomplete messages", cx.env.partial_bytes),
+            ("spans of calls", cx.spans.open_calls()),
         ];
         all.extend(cx.clients.remains());
         all.extend(broker.remains());

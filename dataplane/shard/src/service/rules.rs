@@ -1,7 +1,7 @@
 //! Applies the rules of realms and roles to incoming messages.
 
-use crate::service::Sessions;
 use crate::service::frontends::Frontends;
+use crate::service::{Sessions, observing};
 use crate::session::Session;
 use crate::session::request::{Request, Verb};
 use base::ids::RouteKind;
@@ -20,6 +20,8 @@ use std::rc::Rc;
 /// Flipped in [`Session::unrestricted_at`] if only rate limits restrict the session. So they add no
 /// comparison to the messages of other sessions, and whatever resets that field ends this state too.
 const METERED: u32 = 1 << 31;
+/// Flipped instead if the session's traffic is sampled. Rate limits may restrict it too.
+const SAMPLED: u32 = 1 << 30;
 
 impl<F: Frontends> Sessions<F> {
     /// The rules of a role in a realm and their version.
@@ -42,6 +44,13 @@ impl<F: Frontends> Sessions<F> {
         unrestricted_at != 0 && unrestricted_at ^ METERED == self.router.cx.routes.realms[realm].rules.version
     }
 
+    /// Whether a session that needs checks needs only sampling, and perhaps rate limits.
+    #[inline]
+    pub(crate) fn is_only_sampled(&mut self, slot: Slot) -> bool {
+        let Session { realm, unrestricted_at, .. } = *self.session(slot);
+        unrestricted_at != 0 && unrestricted_at ^ SAMPLED == self.router.cx.routes.realms[realm].rules.version
+    }
+
     /// Applies changed rules to a session.
     pub(crate) fn renew_rules(&mut self, slot: Slot) {
         let session = self.router.cx.clients.session(slot);
@@ -53,7 +62,7 @@ impl<F: Frontends> Sessions<F> {
         let (rules, version) = self.rules_of(realm, &identity.authrole);
         let session = self.router.cx.clients.session(slot);
         session.apply_rules(rules, version);
-        session.renew_rights(&mut self.router.cx.routes.realms[realm].rights);
+        self.router.cx.clients.renew_rights(slot, &mut self.router.cx.routes.realms[realm].rights);
         self.conn(slot).follow_features();
         self.set_abilities(slot);
         self.count_session(slot, realm, &identity);
@@ -66,12 +75,12 @@ impl<F: Frontends> Sessions<F> {
         let is_traced = self.meta.traces.screens(self.router.cx.clients.session(slot).id);
         let waits = self.holds.is_busy(slot) || self.router.cx.clients.pipelines.has(slot);
         let realm = self.session(slot).realm;
-        let has_rates = self.rates(realm) != [0; 3];
+        let (has_rates, is_sampled) = (self.rates(realm) != [0; 3], observing::is_sampled(self, slot));
         let session = self.session(slot);
         if is_asked || is_traced || waits {
             session.unrestricted_at = 0;
-        } else if has_rates && session.unrestricted_at != 0 {
-            session.unrestricted_at = session.rules_at ^ METERED;
+        } else if (has_rates || is_sampled) && session.unrestricted_at != 0 {
+            session.unrestricted_at = session.rules_at ^ if is_sampled { SAMPLED } else { METERED };
         }
     }
 
@@ -91,6 +100,7 @@ impl<F: Frontends> Sessions<F> {
         request: &Request<'_>,
         refusal: Refused,
     ) -> Result<(), Violation> {
+        observing::count_refused(self, slot, (request.verb, request.uri), request.payload.bytes_len());
         if request.verb == Verb::Call {
             return self.refuse_call(slot, (request.id, request.has_more_parts()), refusal);
         }

@@ -1,12 +1,13 @@
-//! The fast path of sessions that only rate limits restrict: counts their requests, and then handles them
-//! like those of any other session.
+//! The fast path of sessions that only rate limits restrict, or whose traffic is sampled: counts their
+//! requests, and handles them like those of any other session.
 
-use crate::service::Sessions;
 use crate::service::frontends::Frontends;
+use crate::service::{Sessions, observing};
 use crate::session::request::{Request, Verb};
 use crate::wamp::messages::Unrestricted;
+use arrayvec::ArrayVec;
 use codec::wamp::message::code;
-use codec::wamp::{Dict, Payload, Plain, Serializer, Traffic, take_traffic};
+use codec::wamp::{BURST_MAX, Dict, Payload, Plain, Serializer, Traffic, take_traffic};
 use identity::Slot;
 use model::metrics::Counter;
 
@@ -19,17 +20,31 @@ pub(super) fn take_metered(
     batch: &[&[u8]],
 ) -> usize {
     if !sessions.is_metered(slot) {
-        return 0;
+        return if sessions.is_only_sampled(slot) {
+            take_sampled(sessions, slot, serializer, batch)
+        } else {
+            0
+        };
     }
-    take_traffic(serializer, batch, Metered { sessions, slot })
+    take_traffic(serializer, batch, Metered::<_, false> { sessions, slot })
 }
 
-struct Metered<'s, F> {
+#[inline(never)]
+fn take_sampled(
+    sessions: &mut Sessions<impl Frontends>,
+    slot: Slot,
+    serializer: Serializer,
+    batch: &[&[u8]],
+) -> usize {
+    take_traffic(serializer, batch, Metered::<_, true> { sessions, slot })
+}
+
+struct Metered<'s, F, const IS_SAMPLED: bool> {
     sessions: &'s mut Sessions<F>,
     slot: Slot,
 }
 
-impl<F: Frontends> Metered<'_, F> {
+impl<F: Frontends, const IS_SAMPLED: bool> Metered<'_, F, IS_SAMPLED> {
     #[inline(always)]
     fn unrestricted(&mut self) -> Unrestricted<'_, F> {
         Unrestricted { sessions: self.sessions, slot: self.slot }
@@ -38,7 +53,13 @@ impl<F: Frontends> Metered<'_, F> {
     /// Counts a request, and then handles or refuses it.
     #[inline(always)]
     fn request(&mut self, verb: Verb, id: u64, options: &Dict<'_>, uri: &str, payload: &Payload<'_>) {
-        match self.sessions.admit_request(self.slot, &Request::new(verb, id, options, uri, payload)) {
+        let request = &Request::new(verb, id, options, uri, payload);
+        match self.sessions.admit_request(self.slot, request) {
+            Ok(true) if IS_SAMPLED => {
+                self.sessions.count(Counter::MessagesReceived);
+                let outcome = observing::route_sampled(self.sessions, self.slot, request);
+                self.sessions.end_request(self.slot, outcome);
+            }
             Ok(true) if verb == Verb::Publish => self.unrestricted().publish(id, options, uri, payload),
             Ok(true) => self.unrestricted().call(id, options, uri, payload),
             refused => {
@@ -46,6 +67,24 @@ impl<F: Frontends> Metered<'_, F> {
                 self.sessions.end_request(self.slot, refused.map(drop));
             }
         }
+    }
+
+    /// Handles publications or calls, and counts them as traffic.
+    fn sampled_burst(&mut self, code: u64, burst: &mut [Plain<'_>]) {
+        let slot = self.slot;
+        if code == code::PUBLISH {
+            let before = observing::counter(self.sessions, Counter::Publishes);
+            self.unrestricted().burst(code, burst);
+            let published = observing::counter(self.sessions, Counter::Publishes) - before;
+            return observing::count_publications(self.sessions, slot, burst, published);
+        }
+        // The dealer replaces the ids.
+        let requests: ArrayVec<_, BURST_MAX> = burst.iter().map(|plain| plain.id).collect();
+        let bytes: usize = burst.iter().map(|plain| plain.payload.bytes_len()).sum();
+        let calls = (burst[0].uri, &requests[..], bytes);
+        observing::call_sampled(self.sessions, slot, calls, |sessions| {
+            Unrestricted { sessions, slot }.burst(code, burst);
+        });
     }
 
     /// Handles the part of a burst that is over a limit.
@@ -61,7 +100,7 @@ impl<F: Frontends> Metered<'_, F> {
     }
 }
 
-impl<F: Frontends> Traffic for Metered<'_, F> {
+impl<F: Frontends, const IS_SAMPLED: bool> Traffic for Metered<'_, F, IS_SAMPLED> {
     fn burst(mut self, code: u64, burst: &mut [Plain<'_>]) {
         let verb = match code {
             code::PUBLISH => Verb::Publish,
@@ -70,8 +109,10 @@ impl<F: Frontends> Traffic for Metered<'_, F> {
         };
         let count = self.sessions.admit_burst(self.slot, (verb, burst[0].uri), burst.len());
         let (admitted, rest) = burst.split_at_mut(count);
-        if !admitted.is_empty() {
-            self.unrestricted().burst(code, admitted);
+        match admitted.is_empty() {
+            true => {}
+            false if IS_SAMPLED => self.sampled_burst(code, admitted),
+            false => self.unrestricted().burst(code, admitted),
         }
         if !rest.is_empty() {
             self.one_by_one(verb, rest);

@@ -31,6 +31,10 @@ impl Aliases {
         self.given.get(topic).copied()
     }
 
+    pub(super) fn topic_given(&self, alias: u16) -> Option<&str> {
+        self.given.iter().find(|(_, given)| **given == alias).map(|(topic, _)| &**topic)
+    }
+
     /// Gives a topic an alias if one of the client's `alias_max` is left.
     pub(super) fn give(&mut self, topic: &str, alias_max: u16) -> Option<u16> {
         let alias = self.given.len() as u16 + 1;
