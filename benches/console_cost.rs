@@ -3,14 +3,17 @@
 //! `cargo bench --bench console_cost` starts three nodes of `SIGNALBOX_BIN`, or else of this build. The one
 //! that is watched has 500 idle sessions and 10,000 registrations. Each viewer follows the events and
 //! refreshes all lists, as a page does on a screen that shows them all. `-- --unwatched` stops after the
-//! first figure, which an executable without a console can give too. Without `--bench` it only checks that
+//! first figure, which an executable without a console can give too. Then it measures the CPU time of a
+//! message while nobody looks at the traffic, and while somebody does. Without `--bench` it only checks that
 //! everything works.
 
+use codec::transport::write_client_message;
 use serde_json::{Value, json};
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
+use testkit::client::encode;
 use testkit::cluster::Cluster;
-use testkit::console::{Events, ask, new_token};
+use testkit::console::{Events, ask, list, new_token, operate};
 use testkit::{Client, Node, Setup, Wire};
 
 /// `REFRESH_MS` of the page.
@@ -51,6 +54,38 @@ fn main() {
     measure("nobody looks", 0);
     if !has("--unwatched") {
         measure("three look", 3);
+        drop(cluster);
+        sampling(&setup, has("--bench"));
+    }
+}
+
+/// One client publishes in bursts. Nobody subscribes, so the share of sampling is as large as it can be.
+fn sampling(setup: &Setup, is_bench: bool) {
+    let (messages, rounds) = if is_bench { (100_000, 100) } else { (100, 1) };
+    for topics in [1, 1_000, 100_000].into_iter().take(if is_bench { 3 } else { 1 }) {
+        let (node, Wire { framing, serializer }) = (Node::with(setup.clone()), Wire::PLAIN);
+        let (mut client, mut bytes) = (Client::join(&node, Wire::PLAIN), Vec::new());
+        for number in 1..=messages {
+            let message =
+                json!([16, number, {}, format!("fleet.d{}.temp", number % topics), ["x".repeat(64)]]);
+            write_client_message(framing, serializer, &encode(serializer, &message), [0; 4], &mut bytes);
+        }
+        let [unwatched, watched] = [false, true].map(|is_watched| {
+            let (before, mut looked) = (node.cpu_time(), None::<Instant>);
+            for _ in 0..rounds {
+                if is_watched && looked.is_none_or(|at| at.elapsed() > REFRESH) {
+                    operate(&node, "POST /realms/realm1/topics/values", &json!({}));
+                    list(&node, "traffic?by=topic&realm=realm1");
+                    looked = Some(Instant::now());
+                }
+                client.send_raw(&bytes);
+                client.publish_acknowledged("done", &json!([]));
+            }
+            node.cpu_time().saturating_sub(before) / (messages * rounds)
+        });
+        if is_bench {
+            println!("{topics} topics: a message costs {unwatched:?}, and {watched:?} while it is sampled");
+        }
     }
 }
 

@@ -1,9 +1,11 @@
 //! The console's lists: whole, paged, searched, and closed to those without the right.
 
+use crate::mqtt::fixture;
+use codec::mqtt::{Qos, Version};
 use serde_json::{Value, json};
 use testkit::cluster::Cluster;
 use testkit::console::{ask, list, new_token, operate};
-use testkit::{Client, Node, Wire, eventually};
+use testkit::{Client, Node, Wire, eventually, mqtt};
 
 const SESSIONS: &str = "sessions?realm=realm1";
 
@@ -72,6 +74,7 @@ fn ten_thousand_registrations_are_searched_and_paged_by_uri() {
     let page = list(&node, "registrations?realm=realm1&limit=99999");
     assert_eq!(page["rows"].as_array().unwrap().len(), 50);
     assert_eq!(page["checked"], 10_000);
+    assert_eq!(column(&node, "registrations?realm=realm1&sort=holders", "holders"), [1; 200]);
     uris.retain(|uri| uri.contains("p77"));
     uris.sort();
     assert_eq!(column(&node, "registrations?realm=realm1&search=p77&limit=12", "uri"), uris);
@@ -117,10 +120,16 @@ fn viewers_change_nothing_and_tenants_see_their_own_realm_only() {
 
 #[test]
 fn subscriptions_are_found_as_mqtt_spells_them() {
-    let node = Node::start();
+    let node = fixture::node("");
     let mut client = Client::join(&node, Wire::PLAIN);
     client.ask(json!([32, 0, { "match": "wildcard" }, "sensors..temp"]));
     client.subscribe("plain/slash");
+    let mut device = mqtt::Client::connect(fixture::tcp(&node), Version::V311, "device");
+    device.subscribe("+/living room/v1.2", Qos::Zero);
+    for search in ["%2B/living+room/v1.2", "home/living+room/v1.2", "room/v1", "v1.2"] {
+        let found = column(&node, &format!("subscriptions?realm=realm1&search={search}"), "mqtt");
+        assert_eq!(found, ["+/living room/v1.2"], "{search}");
+    }
     for (search, uri) in [
         ("sensors/%2B/temp", "sensors..temp"),
         ("sensors/2/temp", "sensors..temp"),

@@ -8,7 +8,8 @@
 
 use crate::audit::{AuditLog, Entry, outcome};
 use crate::console::lists::{self, survey};
-use crate::console::trace;
+use crate::console::{trace, traffic};
+use crate::messages::{queue, retained};
 use crate::reply::{Stopping, joining, own_order, value};
 use crate::{
     backup, cluster, consensus, coordination, inventory, mqtt, partitions, rebalance, sessions, tokens,
@@ -141,14 +142,28 @@ impl Orders {
             P::MqttSessionList(it, to) => to.encode(mqtt::list(handle, inbox, realm, it).await?),
             P::MqttSessionGet(it, to) => to.encode(mqtt::get(handle, inbox, realm, it.session).await?),
             P::MqttSessionDelete(it, to) => to.encode(mqtt::delete(handle, inbox, realm, it.session).await?),
+            P::MqttQueueList(it, to) => to.encode(queue::list(handle, inbox, call, it).await?),
+            P::RetainedList(it, to) => to.encode(retained::list(handle, call, it).await?),
+            P::RetainedGet(it, to) => to.encode(retained::get(handle, call, it.topics).await?),
+            P::RetainedDelete(it, to) => to.encode(retained::delete(handle, realm, it).await?),
             P::ConsoleRealms(it, to) => to.encode(lists::realms(handle, asker.clone(), it.page).await?),
             P::ConsoleRefusals(it, to) => to.encode(survey(handle, call, "refusals", it.request()).await?),
-            P::ConsoleSessions(it, to) => to.encode(survey(handle, call, "sessions", it.request()).await?),
+            P::ConsoleFlapping(it, to) => {
+                let is_of_all = asker.is_operator && it.realm.is_none() && call.realm == asker.realm;
+                let subject = if is_of_all { "all_flapping" } else { "flapping" };
+                to.encode(survey(handle, call, subject, it.request()).await?)
+            }
+            P::ConsoleSessions(it, to) => to.encode(lists::sessions(handle, call, it).await?),
             P::ConsoleTrace(it, to) => to.encode(trace::read(handle, call, it.request()).await?),
             P::ConsoleRegistrations(it, to) => {
-                to.encode(survey(handle, call, "registrations", it.request()).await?)
+                to.encode(lists::routes(handle, call, "registrations", it.routes).await?)
             }
-            P::ConsoleSubscriptions(it, to) => to.encode(lists::subscriptions(handle, call, it).await?),
+            P::ConsoleSubscriptions(it, to) => {
+                to.encode(lists::routes(handle, call, "subscriptions", it.routes).await?)
+            }
+            P::ConsoleTraffic(it, to) => to.encode(traffic::list(handle, call, it).await?),
+            P::ConsoleTopics(it, to) => to.encode(traffic::topics(handle, call, it).await?),
+            P::TopicValues(it, to) => to.encode(traffic::show_values(handle, call, it.seconds).await?),
             P::TokenList(it, to) => to.encode(tokens::list(handle, it.page).await?),
             P::TokenCreate(it, to) => to.encode(tokens::create(handle, asker, it).await?),
             P::TokenRevoke(it, to) => to.encode(tokens::revoke(handle, asker, &it.name).await?),

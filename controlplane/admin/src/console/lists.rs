@@ -1,63 +1,71 @@
 //! The lists of the console. Each covers the whole cluster and answers with one page.
 
+use crate::console::surveys::{Survey, one_of, page_of};
 use crate::reply::Stopping;
 use crate::sessions::ask_router;
-use base::uri::wamp;
 use drivers::io::driver::{Handle, View};
 use model::security::order::{ADMIN_REALM, Asker, Reply};
-use procedures::table::ConsoleSubscriptions;
-use procedures::types::{RealmRow, Rows};
+use procedures::table::{ConsoleSessions, RouteSearch};
+use procedures::types::{Object, RealmRow, RouteRows, Rows};
 use procedures::{Call, Procedure, Request, RowPage};
 use serde_json::{Value, json};
+use std::cmp::Reverse;
 use tokio::task::JoinSet;
 
-/// A search that finds no URI is tried again as an MQTT topic or filter.
-pub async fn subscriptions(
+pub async fn sessions(handle: &Handle, call: &Call, mut it: ConsoleSessions) -> Result<Rows, Reply> {
+    let sort = one_of("sort", it.sort.take().as_deref(), &SESSION_COLUMNS)?;
+    let is_descending = it.descending.take() == Some(true);
+    let mut request = it.request();
+    if sort != "session" || is_descending {
+        request.kwargs.insert("options".to_owned(), json!({ "sort": sort, "descending": is_descending }));
+    }
+    survey(handle, call, "sessions", request).await
+}
+
+/// Registrations or subscriptions.
+pub async fn routes(
     handle: &Handle,
     call: &Call,
-    mut it: ConsoleSubscriptions,
-) -> Result<Rows, Reply> {
-    let page = survey(handle, call, "subscriptions", it.clone().request()).await?;
-    let search = it.routes.page.search.take().unwrap_or_default();
-    if !page.rows.is_empty() || !search.contains(['/', '+']) {
-        return Ok(page);
+    subject: &str,
+    it: RouteSearch,
+) -> Result<RouteRows, Reply> {
+    let (survey, page) = (Survey::new(handle, call, it.realm.as_deref(), subject)?, &it.page);
+    let mut terms = json!({ "search": page.search, "session": it.session });
+    if one_of("sort", it.sort.as_deref(), &["uri", "holders"])? == "holders" {
+        let answer = survey.leaders(terms).await?;
+        let mut rows: Vec<_> = answer.rows.into_iter().map(|(_, row)| row).collect();
+        rows.sort_by_cached_key(|row| (Reverse(row["holders"].as_u64()), row["uri"].to_string()));
+        let (rows, next) = page_of(objects(rows), page)?;
+        let (partial, checked, truncated) = (answer.partial, answer.checked, Some(answer.more));
+        return Ok(RouteRows { rows, next, partial, checked, truncated });
     }
-    let realm = it.routes.realm.as_ref().unwrap_or(&call.realm).clone();
-    let filter = search.trim_end_matches('/').to_owned();
-    let pattern = handle.view(move |view| {
-        let space = view.node.catalog().get(&realm)?.config.rules.mqtt();
-        space.pattern(&filter, &mut String::new()).ok().map(|(_, pattern)| pattern.to_owned())
-    });
-    let Some(pattern) = pattern.await.flatten() else { return Ok(page) };
-    it.routes.page.search = Some(pattern);
-    survey(handle, call, "subscriptions", it.request()).await
+    (terms["after"], terms["limit"]) = (json!(page.after), json!(page.limit));
+    // Release 0.1.0 would miss topics in the spelling of MQTT.
+    let is_plain = |char: char| char.is_alphanumeric() || "._-".contains(char);
+    let is_descending = it.descending == Some(true);
+    if is_descending || page.search.as_ref().is_some_and(|search| !search.chars().all(is_plain)) {
+        terms["options"] = json!({ "descending": is_descending });
+    }
+    let answer = survey.ask(terms).await?;
+    let (partial, checked) = (answer.partial, answer.checked);
+    let (rows, next) = answer.into_page(is_descending);
+    Ok(RouteRows { rows: objects(rows), next, partial, checked, truncated: None })
 }
 
 /// The data plane gets the keywords of `request`, but for `realm`.
 pub async fn survey(handle: &Handle, call: &Call, subject: &str, request: Request) -> Result<Rows, Reply> {
-    // The realm is no part of the path: its name may have a slash, which proxies decode or refuse.
     let mut terms = request.kwargs;
     let realm = terms.remove("realm");
-    let realm = realm.as_ref().and_then(Value::as_str).unwrap_or(&call.realm);
-    if realm != call.asker.realm && !call.asker.is_operator {
-        return Err(Reply::failed(wamp::NOT_AUTHORIZED, "you may administer your own realm only"));
-    }
-    let answer = match ask_router(handle, realm, format!("survey.{subject}"), json!([]), terms.into()).await {
-        Err(Reply::Failed { uri, .. }) if uri == wamp::NO_SUCH_PROCEDURE => {
-            return Err(Reply::failed(
-                wamp::UNAVAILABLE,
-                "the data plane is older than the console; restart it",
-            ));
-        }
-        answer => answer?,
-    };
-    let rows = answer["value"]["rows"].as_object();
-    Ok(Rows {
-        rows: rows.into_iter().flat_map(|rows| rows.values()).map(|row| row.clone().into()).collect(),
-        next: rows.and_then(|rows| rows.keys().next_back()).filter(|_| answer["more"] == true).cloned(),
-        partial: answer["partial"] == true,
-        checked: answer["value"]["checked"].as_u64(),
-    })
+    let is_descending = terms.get("options").is_some_and(|options| options["descending"] == true);
+    let survey = Survey::new(handle, call, realm.as_ref().and_then(Value::as_str), subject)?;
+    let answer = survey.ask(terms.into()).await?;
+    let (partial, checked) = (answer.partial, answer.checked);
+    let (rows, next) = answer.into_page(is_descending);
+    Ok(Rows { rows: objects(rows), next, partial, checked })
+}
+
+fn objects(rows: Vec<Value>) -> Vec<Object> {
+    rows.into_iter().map(Object::from).collect()
 }
 
 /// Sessions are counted for the realms on the page only.
@@ -104,3 +112,15 @@ fn first_realms(view: &View<'_>, is_wanted: impl Fn(&str) -> bool, count: usize)
 }
 
 const REALMS_MAX: u64 = 50;
+const SESSION_COLUMNS: [&str; 10] = [
+    "session",
+    "authid",
+    "authrole",
+    "client_id",
+    "transport",
+    "peer",
+    "node",
+    "subscriptions",
+    "registrations",
+    "queued_bytes",
+];

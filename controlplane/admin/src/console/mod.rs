@@ -13,5 +13,7 @@ mod history;
 pub(super) mod lists;
 mod nodes;
 pub(super) mod page;
+mod surveys;
 pub(super) mod trace;
+pub(super) mod traffic;
 mod troubles;

@@ -4,8 +4,8 @@ use crate::arguments::{Field, Procedure};
 use crate::declaration::Access::{Operator, Read, ReadAll, ReadPrivate, Write};
 use crate::declaration::Audit::{First, Names, TokenName};
 use crate::declaration::Section::{Administrators, Backups, Cluster, Console, Sessions, Webhooks};
-use crate::declaration::{Declaration, Service, procedure};
-use crate::kinds::Search;
+use crate::declaration::{Declaration, Section, Service, procedure};
+use crate::kinds::{KeyLimit, Search};
 use crate::page::{IdPage, Page, RowPage};
 use crate::types::{self, *};
 use serde_json::Value;
@@ -21,6 +21,14 @@ arguments! {
     StoredSession {
         #[positional] client_id: String,
         user: Option<String> = "Needed if several users have this client id; empty for anonymous clients",
+    }
+}
+
+arguments! {
+    Topics {
+        topic: Option<String> = "An MQTT topic or filter",
+        uri: Option<String> = "A URI or pattern, in place of `topic`",
+        r#match: Option<String> = "How `uri` matches: exact, prefix or wildcard",
     }
 }
 
@@ -43,6 +51,8 @@ arguments! {
         page: RowPage,
         realm: Option<String> = "The realm to search",
         session: Option<u64> = "Only those of this session",
+        sort: Option<String> = "`uri`, or `holders` for the 200 with the most",
+        descending: Option<bool> = "The last URI first",
     }
 }
 
@@ -106,15 +116,39 @@ procedures! {
     MqttSessionDelete() { session: StoredSession } = procedure("mqtt_session.delete", Write(Names))
         .route(Sessions, "DELETE /realms/{realm}/mqtt_sessions/{client_id}", "Delete a stored MQTT session");
 
+    MqttQueueList() {
+        session: StoredSession,
+        after: Option<u64> = "The last position of the previous page",
+        limit: Option<KeyLimit> = "Messages per page: 100 by default, at most 1000",
+    } -> Items<Message, u64> = procedure("mqtt_session.queue.list", Read)
+        .route(Section::Messages, "GET /realms/{realm}/mqtt_sessions/{client_id}/queue", "List a queue");
+    RetainedList() {
+        topics: Topics,
+        search: Option<Search> = "A part of the topic, in any case",
+        after: Option<String> = "`next` of the page before",
+        limit: Option<KeyLimit> = "Messages per page: 100 by default, at most 1000",
+    } -> Rows<Message> = procedure("retained.list", Read)
+        .route(Section::Messages, "GET /realms/{realm}/retained", "List retained messages");
+    RetainedGet() { topics: Topics } -> Message = procedure("retained.get", Read)
+        .route(Section::Messages, "GET /realms/{realm}/retained/message", "Show a retained message");
+    RetainedDelete() { topics: Topics, after: Option<String> = "`next` of the answer before" }
+        -> RetainedRemoved = procedure("retained.delete", Write(Names))
+        .route(Section::Messages, "DELETE /realms/{realm}/retained", "Remove retained messages");
+
     ConsoleRealms() { page: RowPage } -> Rows<RealmRow> = procedure("console.realms.list", Read)
         .route(Console, "GET /console/realms", "Search realms");
     ConsoleRefusals() { page: RowPage } -> Rows = procedure("console.refusals.list", ReadAll)
         .route(Console, "GET /console/refusals", "Search refused clients");
+    ConsoleFlapping() { page: RowPage, realm: Option<String> = "Only those of this realm" } -> Rows
+        = procedure("console.flapping.list", Read)
+        .route(Console, "GET /console/flapping", "Search flapping clients");
     ConsoleSessions() {
         page: RowPage,
         realm: Option<String> = "The realm to search",
         registration: Option<u64> = "Only the callees of this registration",
         subscription: Option<u64> = "Only the subscribers of this subscription",
+        sort: Option<String> = "A key of the rows, or `client_id` or `peer`; by default `session`",
+        descending: Option<bool> = "The last or highest first",
     } -> Rows = procedure("console.sessions.list", Read)
         .route(Console, "GET /console/sessions", "Search sessions");
     ConsoleTrace(session: Value as u64) {
@@ -123,10 +157,28 @@ procedures! {
         limit: Option<u64> = "Most rows, up to 50",
     } -> TracePage = procedure("console.trace.list", Read)
         .route(Console, "GET /console/sessions/{session}/trace", "Read the trace of a session");
-    ConsoleRegistrations() { routes: RouteSearch } -> Rows = procedure("console.registrations.list", Read)
+    ConsoleRegistrations() { routes: RouteSearch } -> RouteRows
+        = procedure("console.registrations.list", Read)
         .route(Console, "GET /console/registrations", "Search registrations");
-    ConsoleSubscriptions() { routes: RouteSearch } -> Rows = procedure("console.subscriptions.list", Read)
+    ConsoleSubscriptions() { routes: RouteSearch } -> RouteRows
+        = procedure("console.subscriptions.list", Read)
         .route(Console, "GET /console/subscriptions", "Search subscriptions");
+    ConsoleTraffic() {
+        page: RowPage,
+        by: Option<String> = "`realm`, `session`, `topic` or `procedure`",
+        realm: Option<String> = "The realm; without it, `by=realm` lists all realms",
+        sort: Option<String> = "`rate`, `bytes_rate`, `sent_bytes_rate`, `error_rate` or `latency_us`",
+    } -> TrafficPage = procedure("console.traffic.list", Read)
+        .route(Console, "GET /console/traffic", "Sample traffic");
+    ConsoleTopics() {
+        page: RowPage,
+        realm: Option<String> = "The realm of the topics",
+        under: Option<String> = "The `uri` of the row whose children are wanted",
+    } -> TopicPage = procedure("console.topics.list", Read)
+        .route(Console, "GET /console/topics", "List live topics");
+    TopicValues() { seconds: Option<u64> = "For how long: 600 at most and by default; 0 ends it" }
+        -> ValuesShown = procedure("topic.show_values", Write(Names))
+        .route(Console, "POST /realms/{realm}/topics/values", "Show the payloads of live topics");
 
     TokenList() { page: Page } -> Vec<Token> = procedure("token.list", ReadPrivate)
         .route(Administrators, "GET /tokens", "List tokens");
