@@ -49,7 +49,7 @@ use crate::protocols::Protocols;
 use crate::resume::{Resuming, Resumption};
 use crate::service::procedures::coordination;
 use crate::service::users::certificates;
-use crate::service::{Sessions, authorizer, endings, questions, users};
+use crate::service::{Sessions, authorizer, bans, endings, questions, users};
 use crate::shedding::Shedding;
 pub use crate::tls::offload::SendKey;
 use crate::upkeep::Upkeep;
@@ -399,7 +399,7 @@ impl Machine for Shard {
             }
             FeedDown::Retained(topics) => router.broker.take_retained(&mut router.cx, topics),
             FeedDown::Policy(policy) => self.sessions.take_policy(&policy),
-            FeedDown::Bans(update) => self.sessions.take_bans(&update),
+            FeedDown::Bans(update) => bans::take(&mut self.sessions, &update),
             FeedDown::Apis(table) => self.gateway.set_apis(&mut router.cx.clients, table),
             FeedDown::Login(answer) if self.gateway.checks_password_of(answer.conn) => {
                 self.gateway.password_checked(&mut self.sessions, *answer);

@@ -10,6 +10,7 @@ pub mod nodes;
 pub mod pool;
 pub mod queue;
 pub mod slots;
+pub mod span_node;
 pub mod text;
 pub mod timers;
 pub mod traffic;

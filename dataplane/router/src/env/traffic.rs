@@ -6,6 +6,7 @@
 
 pub mod table;
 
+use arrayvec::ArrayString;
 use base::ids::RealmId;
 use codec::wamp::{Payload, Serializer};
 use foldhash::fast::RandomState;
@@ -71,7 +72,7 @@ pub struct Watch {
 #[derive(Debug)]
 struct Timed {
     realm: RealmId,
-    procedure: Box<str>,
+    procedure: ArrayString<NAME_BYTES_MAX>,
     began: Instant,
     /// The number of calls that it stands for.
     calls: usize,
@@ -307,7 +308,8 @@ impl Tally<'_> {
         let Client { realm, session, .. } = self.client;
         for &request in requests.iter().skip(rng.usize(..stride)).step_by(stride) {
             if timed.len() < TIMED_MAX && watch(request) {
-                let call = Timed { realm, procedure: cut(uri).into(), began: *now, calls: stride };
+                let procedure = ArrayString::from(cut(uri)).unwrap_or_default();
+                let call = Timed { realm, procedure, began: *now, calls: stride };
                 timed.entry((session, request)).or_insert(call);
             }
         }

@@ -340,7 +340,9 @@ impl Meta {
             }
             Asker::Control(to) => Self::reply_to_control(router, to, query, part),
             Asker::Change(number) => self.finish_change(router, number, &part.unwrap_or_else(Part::missing)),
-            Asker::Statistics(realm) => self.take_counters(router, realm, &part.unwrap_or_else(Part::missing)),
+            Asker::Statistics(realm) => {
+                self.take_counters(router, realm, &part.unwrap_or_else(Part::missing))
+            }
         }
     }
 }

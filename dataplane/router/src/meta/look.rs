@@ -90,7 +90,9 @@ impl Meta {
                 Some((Subject::Sessions | Subject::Routes | Subject::LeadingRoutes, _)) => {}
                 Some((Subject::NamedRoutes, survey)) => part = survey.named_routes(router, realm),
                 Some((Subject::Refusals, survey)) => part = survey.refusals(router),
-                Some((Subject::Flapping { .. }, survey)) => part = survey.flapping(router, realm, &self.flapping),
+                Some((Subject::Flapping { .. }, survey)) => {
+                    part = survey.flapping(router, realm, &self.flapping)
+                }
                 Some((Subject::Shards, survey)) => part = survey.shard(router),
                 Some((Subject::Nodes, survey)) => part = survey.node(router),
                 Some((Subject::Shed, survey)) => self.shed = survey.shed(router).or(self.shed),

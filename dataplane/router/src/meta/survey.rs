@@ -40,7 +40,9 @@ pub enum Subject {
     /// The latest first.
     Refusals,
     /// Of one realm, or of all.
-    Flapping { of_all: bool },
+    Flapping {
+        of_all: bool,
+    },
     Shards,
     /// The sessions of each node, by the epoch of its data plane.
     Nodes,

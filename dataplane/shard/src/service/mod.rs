@@ -8,7 +8,7 @@
 //! ```
 
 pub(crate) mod authorizer;
-mod bans;
+pub(crate) mod bans;
 mod binding;
 pub(crate) mod endings;
 pub(crate) mod frontends;

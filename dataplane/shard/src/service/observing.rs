@@ -6,6 +6,7 @@ use crate::conn::conns::Conns;
 use crate::conn::outgoing::Outgoing;
 use crate::service::Sessions;
 use crate::service::frontends::Frontends;
+use crate::session::Session;
 use crate::session::request::{Request, Verb};
 use base::ids::RouteKind;
 use codec::wamp::Plain;
@@ -17,6 +18,9 @@ use router::dealer::Dealer;
 use router::env::traffic::{Client, Tally};
 use router::routes::Routes;
 
+/// Flipped in `Session::unrestricted_at` if the session's traffic is sampled, and at most rate limits
+/// restrict it.
+pub(super) const SAMPLED: u32 = 1 << 30;
 /// Estimated cost of decoding a message for a trace.
 const DECODE_NS: usize = 500;
 
@@ -27,6 +31,13 @@ pub(crate) fn is_sampled<F>(sessions: &Sessions<F>, slot: Slot) -> bool {
     cx.env.sampler.as_ref().is_some_and(|sampler| {
         client(&cx.clients, &cx.routes, slot).is_some_and(|it| sampler.watched(it.realm).is_some())
     })
+}
+
+/// Whether a session that needs checks needs only sampling, and perhaps rate limits.
+#[inline]
+pub(crate) fn is_only_sampled(sessions: &mut Sessions<impl Frontends>, slot: Slot) -> bool {
+    let Session { realm, unrestricted_at, .. } = *sessions.session(slot);
+    unrestricted_at != 0 && unrestricted_at ^ SAMPLED == sessions.router.cx.routes.realms[realm].rules.version
 }
 
 /// Counts what `count` reports, if the session still exists and is sampled.

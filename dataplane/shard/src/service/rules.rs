@@ -1,6 +1,7 @@
 //! Applies the rules of realms and roles to incoming messages.
 
 use crate::service::frontends::Frontends;
+use crate::service::observing::SAMPLED;
 use crate::service::{Sessions, observing};
 use crate::session::Session;
 use crate::session::request::{Request, Verb};
@@ -20,8 +21,6 @@ use std::rc::Rc;
 /// Flipped in [`Session::unrestricted_at`] if only rate limits restrict the session. So they add no
 /// comparison to the messages of other sessions, and whatever resets that field ends this state too.
 const METERED: u32 = 1 << 31;
-/// Flipped instead if the session's traffic is sampled. Rate limits may restrict it too.
-const SAMPLED: u32 = 1 << 30;
 
 impl<F: Frontends> Sessions<F> {
     /// The rules of a role in a realm and their version.
@@ -42,13 +41,6 @@ impl<F: Frontends> Sessions<F> {
     pub(crate) fn is_metered(&mut self, slot: Slot) -> bool {
         let Session { realm, unrestricted_at, .. } = *self.session(slot);
         unrestricted_at != 0 && unrestricted_at ^ METERED == self.router.cx.routes.realms[realm].rules.version
-    }
-
-    /// Whether a session that needs checks needs only sampling, and perhaps rate limits.
-    #[inline]
-    pub(crate) fn is_only_sampled(&mut self, slot: Slot) -> bool {
-        let Session { realm, unrestricted_at, .. } = *self.session(slot);
-        unrestricted_at != 0 && unrestricted_at ^ SAMPLED == self.router.cx.routes.realms[realm].rules.version
     }
 
     /// Applies changed rules to a session.

@@ -20,7 +20,7 @@ pub(super) fn take_metered(
     batch: &[&[u8]],
 ) -> usize {
     if !sessions.is_metered(slot) {
-        return if sessions.is_only_sampled(slot) {
+        return if observing::is_only_sampled(sessions, slot) {
             take_sampled(sessions, slot, serializer, batch)
         } else {
             0
