@@ -3,6 +3,7 @@
 #![no_main]
 
 use codec::http::{self, Head, Kind, Method, Problem, Reader, answer};
+use codec::trace::{Context, PARENT_BYTES_MAX, STATE_BYTES_MAX};
 use libfuzzer_sys::fuzz_target;
 
 const BODY_BYTES_MAX: usize = 1_000;
@@ -38,7 +39,22 @@ fn read(stream: &[u8], piece: usize) -> (Vec<(Head, Vec<u8>)>, Option<Problem>) 
     (found, None)
 }
 
+/// Reads the first two lines as a trace context, and all bytes as a collector's response.
+fn read_tracing(data: &[u8]) {
+    codec::otlp::rejected_spans(data);
+    let text = String::from_utf8_lossy(data);
+    let (first, second) = text.split_once('\n').unwrap_or((&text, ""));
+    let valid = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
+    for context in [Context::new(first, second), Context::new(valid, first)].into_iter().flatten() {
+        assert!(context.parent.len() <= PARENT_BYTES_MAX && context.state.len() <= STATE_BYTES_MAX);
+        assert!(![context.parent, context.state].concat().contains(['\r', '\n', '\0']));
+        assert_eq!(Context::new(context.parent, context.state), Some(context));
+        assert_eq!(Context::new(&context.id.text(), "").map(|it| it.id), Some(context.id));
+    }
+}
+
 fuzz_target!(|data: &[u8]| {
+    read_tracing(data);
     let Some((piece, stream)) = data.split_first() else { return };
     let whole = read(stream, stream.len().max(1));
     assert_eq!(whole, read(stream, usize::from(*piece).max(1)));

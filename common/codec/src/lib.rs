@@ -4,6 +4,8 @@
 
 pub mod http;
 pub mod mqtt;
+pub mod otlp;
 pub mod topics;
+pub mod trace;
 pub mod transport;
 pub mod wamp;
