@@ -2,10 +2,11 @@
 
 use super::key::{Applies, Setting, Table};
 use super::kind::Kind::{self, Choice, Integer, List, Size, Text, Time};
-use super::kind::{DAY, HOUR, ms};
+use super::kind::{DAY, HEADERS, HOUR, is_line, is_name, is_url, list, ms};
 use super::listener::{Listener, Transport, UnixSocket};
 use super::reader::{Section, Source};
 use super::table::table;
+use super::tracing::Tracing;
 use crate::security::network::Network;
 use base::ids::Match;
 use base::uri::{UriRule, is_reserved, is_valid, is_valid_pattern};
@@ -20,10 +21,11 @@ pub struct Outbound {
     pub upstreams: Vec<Upstream>,
     pub services: Vec<(Service, Vec<Procedure>)>,
     pub webhooks: Vec<Webhook>,
+    pub tracing: Tracing,
 }
 
 table! {
-    /// The process that sends the HTTP requests of upstreams, services and webhooks.
+    /// The process that sends the HTTP requests of upstreams, services, webhooks and tracing.
     "[bridge]" Bridge {
         /// Exceptions to the ban on loopback, private and link-local addresses. A listed host name may
         /// resolve to any of them, and any name may resolve to a listed network.
@@ -180,8 +182,15 @@ impl Outbound {
     pub const PROCEDURES: &str = "wamp.bridge.";
     /// The procedure behind `forward` actions.
     pub const FORWARD: &str = "wamp.bridge.forward";
+    /// The procedure that sends spans to the collector.
+    pub const SPANS: &str = "wamp.bridge.spans";
 
     pub fn needs_bridge(&self) -> bool {
+        self.sends_messages() || self.tracing.is_on()
+    }
+
+    /// Whether there are upstreams, services or webhooks.
+    pub(super) fn sends_messages(&self) -> bool {
         !(self.upstreams.is_empty() && self.services.is_empty() && self.webhooks.is_empty())
     }
 
@@ -196,6 +205,7 @@ impl Outbound {
                 .iter()
                 .map(webhook)
                 .collect(),
+            tracing: Tracing::read(&source.section(Tracing::TABLE), Tracing::default()),
         }
     }
 
@@ -214,6 +224,7 @@ impl Outbound {
             digest(Procedure::TABLE, procedures.map(Procedure::settings).collect()),
             digest(Webhook::TABLE, self.webhooks.iter().map(Webhook::settings).collect()),
         ]);
+        settings.extend(self.tracing.discreet_settings());
         settings
     }
 }
@@ -274,23 +285,8 @@ fn webhook(section: &Section<'_>) -> Webhook {
     webhook
 }
 
-fn is_line(text: &str) -> bool {
-    !text.contains(char::is_control)
-}
-
-fn is_name(text: &str) -> bool {
-    (1..=64).contains(&text.len()) && text.bytes().all(|c| c.is_ascii_alphanumeric() || b"-_".contains(&c))
-}
-
 fn is_host(text: &str) -> bool {
     text.split('.').all(is_name)
-}
-
-fn is_url(text: &str) -> bool {
-    let rest = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://"));
-    let authority = rest.and_then(|rest| rest.split(['/', '?']).next());
-    authority.is_some_and(|authority| !authority.is_empty() && !authority.contains('@'))
-        && text.bytes().all(|c| c.is_ascii_graphic() && !b"#\\{}".contains(&c))
 }
 
 fn is_path(text: &str) -> bool {
@@ -300,15 +296,8 @@ fn is_path(text: &str) -> bool {
         && text.split('{').skip(1).all(is_variable)
 }
 
-const fn list(allowed: &'static str, is_valid: fn(&str) -> bool) -> Kind {
-    List { max: 64, allowed, is_valid }
-}
-
 const LINE: Kind = Text("a text of one line", is_line);
 const NAME: Kind = Text("1 to 64 letters, digits, \"-\" and \"_\"", is_name);
 const URI: Kind = Text("a URI outside \"wamp.\"", |uri| is_valid(uri, UriRule::Loose) && !is_reserved(uri));
 const URL: Kind = Text("an http or https URL without user and password", is_url);
-const HEADERS: Kind = list("headers, such as [\"X-Key: ${env:KEY}\"]", |text| {
-    text.split_once(':').is_some_and(|(name, value)| is_name(name) && is_line(value))
-});
 const TABLES_MAX: usize = 256;

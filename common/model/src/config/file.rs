@@ -15,6 +15,7 @@ use super::partitions::Partitions;
 use super::realm;
 use super::security::SecurityConfig;
 use super::session::{Http, Limits, Logins, Resume, SlowReceiver, Timeouts};
+use super::tracing::Tracing;
 use crate::realm::RealmConfig;
 use crate::roles::{Roles, Tags};
 use std::net::SocketAddr;
@@ -49,6 +50,7 @@ pub const TABLES: &[&Table] = &[
     Service::TABLE,
     Procedure::TABLE,
     Webhook::TABLE,
+    Tracing::TABLE,
     Cluster::TABLE,
     Aae::TABLE,
     Relay::TABLE,

@@ -73,3 +73,26 @@ pub(super) const MINUTE: Duration = Duration::from_secs(60);
 pub(super) const HOUR: Duration = Duration::from_secs(60 * 60);
 pub(super) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 pub(super) const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
+pub(super) fn is_line(text: &str) -> bool {
+    !text.contains(char::is_control)
+}
+
+pub(super) fn is_name(text: &str) -> bool {
+    (1..=64).contains(&text.len()) && text.bytes().all(|c| c.is_ascii_alphanumeric() || b"-_".contains(&c))
+}
+
+pub(super) fn is_url(text: &str) -> bool {
+    let rest = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://"));
+    let authority = rest.and_then(|rest| rest.split(['/', '?']).next());
+    authority.is_some_and(|authority| !authority.is_empty() && !authority.contains('@'))
+        && text.bytes().all(|c| c.is_ascii_graphic() && !b"#\\{}".contains(&c))
+}
+
+pub(super) const fn list(allowed: &'static str, is_valid: fn(&str) -> bool) -> Kind {
+    Kind::List { max: 64, allowed, is_valid }
+}
+
+pub(super) const HEADERS: Kind = list("headers, such as [\"X-Key: ${env:KEY}\"]", |text| {
+    text.split_once(':').is_some_and(|(name, value)| is_name(name) && is_line(value))
+});

@@ -14,7 +14,7 @@ use super::partitions::Partitions;
 use super::reader::Source;
 use super::security::SecurityConfig;
 use super::session::{Http, Limits, Logins, Resume, SlowReceiver, Timeouts};
-use super::{check, listener, message_size, realm, unused};
+use super::{check, listener, message_size, realm, tracing, unused};
 use crate::roles::Roles;
 use std::path::Path;
 
@@ -67,6 +67,7 @@ impl Config {
             log: Log::read(&source.section(Log::TABLE), Log::default()),
         };
         message_size::raise_defaults(&mut config, &source);
+        tracing::complete(&mut config.outbound.tracing, &config.realms, &source);
         check::check(&config, &source);
         let remarks = unused::remarks(&config, &source);
         source.finish().map(|()| (config, remarks))

@@ -5,13 +5,19 @@ use super::error::Remark;
 use super::file::Config;
 use super::mqtt::Mqtt;
 use super::reader::Source;
+use super::tracing::Tracing;
 
 /// Remarks in the order of the tables.
 pub(super) fn remarks(config: &Config, source: &Source<'_>) -> Vec<Remark> {
     let mut remarks = Vec::new();
-    if !config.roles.bridges() && config.outbound.needs_bridge() {
+    if !config.roles.bridges() && config.outbound.sends_messages() {
         let text = "without \"bridge\", this node runs none of its webhooks, services and upstreams";
         remarks.push(source.root().remark("roles", text));
+    }
+    let tracing = &config.outbound.tracing;
+    if !tracing.is_on() && *tracing != Tracing::default() {
+        let text = "no spans are recorded and no traces are started without it";
+        remarks.push(source.section(Tracing::TABLE).remark("endpoint", text));
     }
     if config.mqtt.session_copies > 1 && config.cluster.discovery == Discovery::None {
         let text = "not used while cluster.discovery is \"none\"; sessions are on this node's disk only";
