@@ -23,6 +23,7 @@ pub mod rights;
 pub mod routes;
 pub mod rules;
 pub mod sessions;
+pub mod spans;
 pub mod uplink;
 pub mod values;
 

@@ -7,9 +7,10 @@ use model::config::{Config, Gateway, Http, Limits, Listener, Mqtt, Resume, SlowR
 use model::noise::Entropy;
 use model::resume::ResumeToken;
 use model::roles::Tags;
-use router::env::config::RouterConfig;
+use router::env::config::{RouterConfig, SpanConfig};
 use router::relay::RelayConfig;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The configuration of a shard.
@@ -37,6 +38,7 @@ pub struct ShardConfig {
     pub http: Option<HttpConfig>,
     pub gateway: Gateway,
     pub mqtt: Mqtt,
+    pub spans: SpanConfig,
     /// The node's tags.
     pub tags: Tags,
     /// This shard's share of `gateway.sessions_max`.
@@ -75,6 +77,7 @@ impl ShardConfig {
             http: None,
             gateway: config.gateway_in_use(),
             mqtt: config.mqtt_in_use(),
+            spans: SpanConfig::new(&config.outbound.tracing, Arc::default()),
             tags: config.tags.clone(),
             hosted_max: 0,
             memory_max: config.memory.max / shards as u64,
@@ -94,6 +97,9 @@ impl ShardConfig {
             slow_receiver: self.slow_receiver.clone(),
             login_timeout: self.timeouts.login,
             group_expiry: self.mqtt.group_expiry,
+            sys_interval: self.mqtt.sys_interval,
+            sys_realm: self.mqtt.sys_realm.clone(),
+            spans: self.spans.clone(),
             memory_max,
             seed,
         }
@@ -107,6 +113,7 @@ impl ShardConfig {
         self.memory_max = config.memory.max / self.shards as u64;
         self.resume.renew(&config.resume, self.shards);
         self.gateway = config.gateway_in_use();
+        self.spans = SpanConfig::new(&config.outbound.tracing, self.spans.node.clone());
         // Connected clients rely on these two.
         let Mqtt { receive_max, topic_aliases_max, .. } = self.mqtt;
         self.mqtt = Mqtt { receive_max, topic_aliases_max, ..config.mqtt_in_use() };

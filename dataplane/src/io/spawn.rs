@@ -16,6 +16,7 @@ use base::ids::{BootEpoch, SHARDS_MAX, ShardId};
 use crossbeam_channel::{Receiver, Sender, bounded};
 use model::config::{Config, Listener, Timeouts, Transport};
 use router::env::neighbours::queue_bytes_max;
+use router::env::span_node::SpanNode;
 use shard::Machine;
 use shard::feed::{FeedDown, FeedUp};
 use shard::secrets::ListenerTls;
@@ -123,7 +124,11 @@ pub enum SpawnError {
 /// See [`SpawnError`]. No thread is left running.
 pub fn spawn_shards(plan: Plan, inherited: Inherited) -> Result<Running, SpawnError> {
     let usage = Usage::default();
-    let make = move |config, now| Shard::new(ShardConfig { usage: usage.clone(), ..config }, now);
+    let node = SpanNode::new(std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim());
+    let make = move |mut config: ShardConfig, now| {
+        (config.usage, config.spans.node) = (usage.clone(), node.clone());
+        Shard::new(config, now)
+    };
     let sockets = bind_listeners(&plan, inherited)?;
     spawn_bound(plan, sockets, Accepting::NotYet, make)
 }

@@ -9,6 +9,7 @@ use crate::dealer::calls::CALLEE_LEFT;
 use crate::dealer::lost::LostCalls;
 use crate::error::RouterError;
 use crate::mesh::{Item, Owner, Terms};
+use crate::values::Answer;
 use identity::Slot;
 use std::collections::{HashSet, VecDeque};
 
@@ -41,6 +42,9 @@ impl Dealer {
         let calls: Vec<_> = party.calls.drain().collect();
         for (request, _) in calls.iter().filter(|(_, call)| call.terms.is(Terms::RECEIVE_PROGRESS)) {
             self.streams.remove(&(owner.session, *request));
+        }
+        for (request, _) in calls.iter().filter(|(_, call)| call.terms.is(Terms::WATCHED)) {
+            cx.spans.end_call(&mut cx.env, slot, *request, Answer::Error(RouterError::Canceled));
         }
         let mut registrations: Vec<u64> = party.registrations.keys().copied().collect();
         invocations.iter().for_each(|caller| _ = self.foreign.remove(caller));

@@ -9,6 +9,7 @@ pub mod bursts;
 mod by_request;
 pub mod calls;
 pub(crate) mod cancel;
+mod export;
 mod groups;
 mod leaving;
 pub mod lost;
@@ -20,6 +21,7 @@ mod rechecks;
 pub mod register;
 pub(crate) mod registration;
 mod shared;
+mod watched;
 
 use crate::env::IdMap;
 use crate::env::slots::Slots;
@@ -265,6 +267,10 @@ impl Dealer {
 
     pub fn has_registrations(&self, slot: Slot) -> bool {
         self.parties.get(slot).is_some_and(|party| !party.registrations.is_empty())
+    }
+
+    pub(crate) fn registrations_held(&self, slot: Slot) -> usize {
+        self.parties.get(slot).map_or(0, |party| party.registrations.len())
     }
 
     pub fn is_callee(&self, slot: Slot, registration: u64) -> bool {

@@ -18,6 +18,9 @@ pub struct OwnCalls {
     /// The open calls that go to the bridge.
     to_bridge: BTreeSet<u64>,
     pub bridge_answers: VecDeque<BridgeAnswer>,
+    /// The open calls that export spans, and those that were answered, each with its number of spans.
+    pub(super) exports: BTreeMap<u64, u64>,
+    pub(super) exported: Vec<(u64, BridgeAnswer)>,
 }
 
 #[derive(Debug)]
@@ -50,10 +53,16 @@ impl OwnCalls {
             Ok(OwnedValue::List(args)) => args.into_iter().next().unwrap_or(OwnedValue::Null),
             _ => OwnedValue::Null,
         };
-        if self.to_bridge.remove(&token) {
+        let of_bridge = || {
             let error =
                 if let Answer::Error(error) = answering.kind { Some(error.map(str::to_owned)) } else { None };
-            return self.bridge_answers.push_back(BridgeAnswer { token, error, value: first() });
+            BridgeAnswer { token, error, value: first() }
+        };
+        if self.to_bridge.remove(&token) {
+            return self.bridge_answers.push_back(of_bridge());
+        }
+        if let Some(count) = self.exports.remove(&token) {
+            return self.exported.push((count, of_bridge()));
         }
         let answer = match answering.kind {
             Answer::Error(error) => Err(error.map(str::to_owned)),

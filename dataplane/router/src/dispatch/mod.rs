@@ -16,6 +16,7 @@ use crate::env::config::RouterConfig;
 use crate::relay::tls::TlsConfig;
 use crate::relay::{Relay, RelayConfig};
 use crate::routes::Routes;
+use crate::spans::Spans;
 use base::ids::ShardId;
 use model::keys::ClusterKeys;
 use model::metrics::Gauge;
@@ -32,7 +33,7 @@ pub struct Router<C> {
 
 impl<C: Clients> Router<C> {
     pub fn new(config: RouterConfig, relay: Option<RelayConfig>, clients: C, now: Instant) -> Self {
-        let env = ShardEnv::new(config, now);
+        let mut env = ShardEnv::new(config, now);
         Self {
             broker: Broker::new(&env),
             dealer: Dealer::default(),
@@ -43,6 +44,7 @@ impl<C: Clients> Router<C> {
                 relay: Relay::new(relay, env.config.memory_max),
                 changes: VecDeque::new(),
                 left: Vec::new(),
+                spans: Spans::new(&mut env),
                 env,
             },
         }
@@ -68,13 +70,16 @@ impl<C: Clients> Router<C> {
             && self.dealer.lost.is_empty()
             && !self.broker.acks.has_ended()
         {
+            self.dealer.cancel_exports(&mut self.cx);
             self.cx.relay.finish(&mut self.cx.env);
         }
     }
 
-    /// Sends the metrics to the uplink thread; `others` are gauges of other parts.
+    /// Sends the spans to the bridge and the metrics to the uplink thread.
+    /// `others` are gauges of other parts.
     pub fn report(&mut self, others: &[(Gauge, u64)]) {
         let Self { cx, broker, dealer } = self;
+        dealer.export_spans(cx);
         cx.relay.report(&mut cx.env);
         let overlay: usize = cx.routes.realms.iter().map(|realm| realm.overlay.len()).sum();
         let gauges = [
@@ -96,6 +101,7 @@ impl<C: Clients> Router<C> {
             .map(|it| (Bounds::of(it), it.address_message_rate_max));
         self.cx.relay.renew(secrets, config.memory_max);
         self.cx.env.config = config;
+        self.cx.spans.renew(&mut self.cx.env);
         if old != new {
             self.cx.routes.realms.iter_mut().for_each(|realm| realm.rules.renew());
         }

@@ -73,6 +73,9 @@ impl<C: Clients> Router<C> {
                 is_acknowledged: frame.wants_ack,
                 ..Published::new(frame.uri, frame.id, frame.extra, frame.serializer, frame.payload)
             };
+            if !frame.extra.is_empty() && self.cx.env.config.spans.is_on() {
+                self.broker.trace_delivery(&mut self.cx, realm, &published);
+            }
             self.broker.receive(&mut self.cx, Sender::Node, realm, &published, &mut circuit.guess.topic);
         }
         if frame.wants_ack {

@@ -7,7 +7,7 @@ use crate::relay::Relay;
 use crate::relay::circuit::Circuit;
 use crate::relay::frames::BadFrame;
 use crate::relay::lanes::Queued;
-use crate::values::options::PASSTHRU_BYTES_MAX;
+use crate::values::options::{CALL_KEYS_BYTES_MAX, PASSTHRU_BYTES_MAX};
 use crate::values::{Answer, Answering, Calling, Route};
 use base::ids::RealmId;
 use base::limits::URI_BYTES_MAX;
@@ -19,14 +19,17 @@ use model::relay::{BARE_BYTES, Content, EXTRA_BYTES_MAX, Frame, Kind, put_with_e
 /// come the routing key if there is one, the caller's details, and the passthru mode attributes.
 const TERMS_BYTES: usize = 15;
 const KEY_BYTES: usize = 8;
-const _: () = assert!(TERMS_BYTES + KEY_BYTES + DISCLOSED_BYTES_MAX + PASSTHRU_BYTES_MAX <= EXTRA_BYTES_MAX);
+const _: () = assert!(
+    TERMS_BYTES + KEY_BYTES + DISCLOSED_BYTES_MAX + PASSTHRU_BYTES_MAX + CALL_KEYS_BYTES_MAX
+        <= EXTRA_BYTES_MAX
+);
 
 fn pack_terms(calling: &Calling<'_>) -> [u8; TERMS_BYTES] {
     let Calling { terms, who, .. } = *calling;
     let mut packed = [0; TERMS_BYTES];
     packed[..8].copy_from_slice(&terms.session.to_le_bytes());
     packed[8..12].copy_from_slice(&terms.timeout_ms.to_le_bytes());
-    packed[12] = terms.flags;
+    packed[12] = terms.flags & !Terms::WATCHED;
     packed[13..].copy_from_slice(&(who.len() as u16).to_le_bytes());
     packed
 }

@@ -1,19 +1,14 @@
-//! A publication as the inbox stores it. Bodies lie on disks, so a change needs a new [`VERSION`].
-//!
-//! ```text
-//! version u8 │ serializer u8 │ publication u64 │ URI │ extra │ args │ kwargs      part = length u32 │ bytes
-//! ```
+//! A publication as the inbox stores it: see [`Body`].
 
 use crate::values::Published;
-use crate::values::extra::take;
-use codec::wamp::{Payload, Serializer};
+use codec::wamp::Payload;
 use model::inbox::Body;
 
 impl<'a> Published<'a> {
     /// `buffer` is scratch space.
     pub(crate) fn to_body(self, buffer: &mut Vec<u8>) -> Body {
         buffer.clear();
-        buffer.extend_from_slice(&[VERSION, self.from.index() as u8]);
+        buffer.extend_from_slice(&[Body::VERSION, self.from.index() as u8]);
         buffer.extend_from_slice(&self.publication.to_le_bytes());
         for part in [Some(self.topic.as_bytes()), Some(self.extra), self.payload.args, self.payload.kwargs] {
             let part = part.unwrap_or_default();
@@ -25,18 +20,9 @@ impl<'a> Published<'a> {
 
     /// `None` if the body is malformed or of a later version.
     pub fn from_body(body: &'a Body) -> Option<Self> {
-        let mut rest = &body.0[..];
-        let [VERSION, from] = take(&mut rest)? else { return None };
-        let publication = u64::from_le_bytes(take(&mut rest)?);
-        let mut part = || {
-            let length = u32::from_le_bytes(take(&mut rest)?);
-            rest.split_off(..length as usize)
-        };
-        let (topic, extra) = (std::str::from_utf8(part()?).ok()?, part()?);
-        let [args, kwargs] = [part()?, part()?].map(|part| (!part.is_empty()).then_some(part));
-        let from = *Serializer::ALL.get(usize::from(from))?;
+        let (from, publication, mut parts) = body.read()?;
+        let (topic, extra) = (std::str::from_utf8(parts.next()?).ok()?, parts.next()?);
+        let [args, kwargs] = [parts.next()?, parts.next()?].map(|part| (!part.is_empty()).then_some(part));
         Some(Self::new(topic, publication, extra, from, Payload { args, kwargs }))
     }
 }
-
-const VERSION: u8 = 1;

@@ -40,6 +40,8 @@ pub struct Delivery<'a> {
     pub is_from_wamp: bool,
     /// Persistent sessions get the message from their queues, so they skip the live copy.
     pub is_deposited: bool,
+    /// The properties only carry the trace context of a WAMP publication.
+    pub has_only_context: bool,
     /// Milliseconds since 1970-01-01 UTC; 0 if it never expires.
     pub expires_ms: u64,
     pub source: Source,
@@ -120,7 +122,7 @@ impl<'a> Delivery<'a> {
 
     /// Appends `flags u8 │ expiry u64 │ source 2 × u64 │ properties`; the flags say which numbers follow.
     pub(super) fn pack(&self, out: &mut Vec<u8>) {
-        out.push(self.flags());
+        out.push(self.flags() | if self.has_only_context { ONLY_CONTEXT } else { 0 });
         if self.expires_ms != 0 {
             out.extend_from_slice(&self.expires_ms.to_le_bytes());
         }
@@ -140,6 +142,7 @@ impl<'a> Delivery<'a> {
             retain: flags & RETAIN != 0,
             is_from_wamp: flags & FROM_WAMP != 0,
             is_deposited: flags & DEPOSITED != 0,
+            has_only_context: flags & ONLY_CONTEXT != 0,
             expires_ms: number(EXPIRES)?,
             source: Source { epoch: number(SOURCE)?, name: number(SOURCE)? },
             properties: bytes,
@@ -152,4 +155,5 @@ const RETAIN: u8 = 1 << 2;
 const DEPOSITED: u8 = 1 << 3;
 const EXPIRES: u8 = 1 << 4;
 const SOURCE: u8 = 1 << 5;
+const ONLY_CONTEXT: u8 = 1 << 6;
 const FROM_WAMP: u8 = 1 << 7;

@@ -15,6 +15,7 @@ use crate::values::options::{
 };
 use crate::values::properties;
 use base::limits::{AUDIENCE_BYTES_MAX, AUDIENCE_ENTRIES_MAX};
+use codec::trace::{WAMP_PARENT, WAMP_STATE};
 use codec::wamp::encode::Field;
 use codec::wamp::{Dict, OwnedValue, Value};
 use identity::{DISCLOSED_BYTES_MAX, Disclosed, UserName};
@@ -31,12 +32,15 @@ pub struct PublishOptions {
     pub retain: Option<Option<Duration>>,
     /// There are no further options; otherwise [`pack`] reads them.
     pub is_plain: bool,
+    /// It has the option of a trace context, valid or not.
+    pub has_context: bool,
 }
 
 impl PublishOptions {
     #[inline]
     pub fn read(dict: &Dict<'_>, strict: bool) -> Result<Self, BadOption> {
-        let mut options = Self { acknowledge: false, exclude_me: true, retain: None, is_plain: true };
+        let mut options =
+            Self { acknowledge: false, exclude_me: true, retain: None, is_plain: true, has_context: false };
         if dict.is_empty() {
             return Ok(options);
         }
@@ -49,6 +53,7 @@ impl PublishOptions {
                     options.is_plain &= options.retain.is_none();
                 }
                 "disclose_me" | "rkey" | properties::KEY => options.is_plain &= value.is_null(),
+                WAMP_PARENT => (options.is_plain, options.has_context) = (false, true),
                 key if key.starts_with("ppt_") || key.starts_with("enc_") || LISTS.contains(&key) => {
                     options.is_plain &= value.is_null()
                 }
@@ -382,7 +387,11 @@ impl<'a> Extra<'a> {
         let mut details = Vec::new();
         details.extend(self.publisher.iter().flat_map(|publisher| publisher.fields(PUBLISHER)));
         details.extend(unpacked(self.ppt));
-        if let Some(delivery) = &self.delivery {
+        if let Some(context) = self.delivery.and_then(|it| properties::context_of(it.properties)) {
+            let texts = context.named([WAMP_PARENT, WAMP_STATE]);
+            details.extend(texts.map(|(key, text)| (key, Field::Str(text))));
+        }
+        if let Some(delivery) = self.delivery.as_ref().filter(|it| !it.has_only_context) {
             let detail = self.properties.get_or_init(|| properties::detail(delivery).map(Box::new));
             details.extend(detail.as_deref().map(|detail| (properties::KEY, Field::Value(detail))));
         }
@@ -449,7 +458,8 @@ mod tests {
     #[test]
     fn only_acknowledge_and_exclude_me_are_plain_options() {
         let read = |options: &str, strict| with(options, |dict| PublishOptions::read(dict, strict));
-        let plain = PublishOptions { acknowledge: true, exclude_me: false, retain: None, is_plain: true };
+        let plain = PublishOptions { acknowledge: true, exclude_me: false, ..read("{}", true).unwrap() };
+        assert!(plain.is_plain && plain.retain.is_none());
         let text = r#"{"acknowledge": true, "exclude_me": false, "eligible": null, "other": 1}"#;
         assert_eq!(read(text, true).unwrap(), plain);
         for option in

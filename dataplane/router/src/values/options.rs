@@ -1,6 +1,7 @@
 //! Options of requests in the form in which the router passes them on.
 
 use crate::mesh::Wish;
+use codec::trace::{Context, PARENT_BYTES_MAX, STATE_BYTES_MAX, WAMP_PARENT, WAMP_STATE};
 use codec::wamp::encode::Field;
 use codec::wamp::{Dict, Value, message};
 use model::share::routing_key;
@@ -81,12 +82,30 @@ pub fn idempotency_key(dict: &Dict<'_>) -> Passthru {
     }
 }
 
+/// Most bytes by which the idempotency key and the trace context make the attributes of a call longer.
+pub(crate) const CALL_KEYS_BYTES_MAX: usize =
+    3 * 2 + IDEMPOTENCY_KEY_BYTES_MAX + PARENT_BYTES_MAX + STATE_BYTES_MAX;
+
+/// Adds a trace context to the attributes of a call. It follows all keys, where older nodes ignore it.
+pub(crate) fn with_context(packed: &[u8], context: &Context<'_>) -> Passthru {
+    let (keys, missing, _) = split_attributes(packed);
+    let mut out =
+        Vec::with_capacity(packed.len() + missing.len() + 4 + context.parent.len() + context.state.len());
+    out.extend_from_slice(keys);
+    out.extend_from_slice(missing);
+    for ((), text) in context.named([(); 2]) {
+        out.extend_from_slice(&(text.len() as u16).to_le_bytes());
+        out.extend_from_slice(text.as_bytes());
+    }
+    out
+}
+
 /// Whether packed attributes say something about the payload.
 pub(crate) fn is_passthru(packed: &[u8]) -> bool {
     !packed.is_empty() && !packed.starts_with(NO_ATTRIBUTES)
 }
 
-/// All keys that [`unpacked`] reads, absent. Every build ignores bytes that follow these keys.
+/// All keys up to the idempotency key, absent. Release 0.1.0 ignores bytes that follow these keys.
 pub(super) const NO_KEYS: &[u8] = &[u8::MAX; NO_ATTRIBUTES.len() + 2];
 
 /// Splits packed attributes into their keys, the bytes that would complete those, and the rest.
@@ -105,18 +124,21 @@ pub(super) fn split_attributes(packed: &[u8]) -> (&[u8], &'static [u8], &[u8]) {
 
 /// Unpacks the attributes. Stops early if the bytes are malformed.
 pub fn unpacked(mut packed: &[u8]) -> impl Iterator<Item = (&'static str, Field<'_>)> {
-    PASSTHRU.into_iter().chain(CODEC).chain([IDEMPOTENCY_KEY]).filter_map(move |key| {
+    let keys = PASSTHRU.into_iter().chain(CODEC).chain([IDEMPOTENCY_KEY, WAMP_PARENT, WAMP_STATE]);
+    keys.map_while(move |key| {
         let (length, rest) = packed.split_first_chunk::<2>()?;
         let length = u16::from_le_bytes(*length);
         if length == ABSENT {
             packed = rest;
-            return None;
+            return Some(None);
         }
         let (text, rest) = rest.split_at_checked((length & !BYTES).into())?;
         packed = rest;
         let is_text = length & BYTES == 0;
-        Some((key, if is_text { Field::Str(std::str::from_utf8(text).ok()?) } else { Field::Bin(text) }))
+        let field = if is_text { Field::Str(std::str::from_utf8(text).ok()?) } else { Field::Bin(text) };
+        Some(Some((key, field)))
     })
+    .flatten()
 }
 
 /// The hash of a routing or resource key. An integer counts as its decimal digits.
@@ -189,6 +211,22 @@ mod tests {
         }
         for cut in 0..packed.len() {
             assert!(unpacked(&packed[..cut]).count() <= 3);
+        }
+    }
+
+    #[test]
+    fn a_trace_context_follows_all_other_attributes() {
+        let parent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
+        let context = Context::new(parent, "a=b").unwrap();
+        for packed in [
+            Vec::new(),
+            with(r#"{"ppt_scheme": "x"}"#, |dict| passthru(dict, "CALL", true)).unwrap(),
+            with(r#"{"_idempotency_key": "k"}"#, idempotency_key),
+        ] {
+            let traced = with_context(&packed, &context);
+            let added = [(WAMP_PARENT, Field::Str(parent)), (WAMP_STATE, Field::Str("a=b"))];
+            assert!(unpacked(&traced).eq(unpacked(&packed).chain(added)));
+            assert_eq!(is_passthru(&traced), is_passthru(&packed));
         }
     }
 

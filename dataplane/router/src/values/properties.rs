@@ -1,7 +1,10 @@
 //! The properties of MQTT messages for WAMP clients: `_mqtt` in the details of EVENT and options of PUBLISH.
+//!
+//! The trace context of every publication travels as user properties, whichever protocol it came by.
 
 use crate::values::delivery::Delivery;
 use codec::mqtt::{Properties, PublishProperties, Qos, check_topic};
+use codec::trace::{Context, PARENT, STATE};
 use codec::wamp::{OwnedValue, Value};
 
 pub const KEY: &str = "_mqtt";
@@ -20,6 +23,22 @@ pub(super) fn detail(delivery: &Delivery<'_>) -> Option<OwnedValue> {
         ("user_properties", (!user.is_empty()).then_some(OwnedValue::List(user))),
     ];
     Some(OwnedValue::dict(entries.into_iter().filter_map(|(key, value)| Some((key, value?)))))
+}
+
+/// The trace context in encoded properties.
+pub fn context_of(properties: &[u8]) -> Option<Context<'_>> {
+    Context::among(PublishProperties::read(properties).ok()?.user())
+}
+
+/// Whether encoded properties have a `traceparent`, valid or not.
+pub fn has_parent(properties: &[u8]) -> bool {
+    PublishProperties::read(properties).is_ok_and(|read| read.user().any(|(name, _)| name == PARENT))
+}
+
+/// Appends a trace context to encoded properties. Tabs become spaces; see [`text`].
+pub fn with_context(properties: &[u8], context: &Context<'_>) -> Vec<u8> {
+    let user = context.named([PARENT, STATE]).map(|(name, text)| (name.into(), text.replace('\t', " ")));
+    [properties, &Properties { user: user.collect(), ..Properties::default() }.encode()].concat()
 }
 
 /// The option of a publication.

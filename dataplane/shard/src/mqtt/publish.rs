@@ -9,8 +9,8 @@ use crate::conn::mqtt::{answers, log};
 use crate::mqtt::persistent::queue;
 use crate::mqtt::reading::{Parts, Received};
 use crate::mqtt::screening::{self, Passage, Screened, Turn};
-use crate::mqtt::{WithMqtt, input, requests, series};
-use crate::service::Sessions;
+use crate::mqtt::{WithMqtt, input, requests, series, spans};
+use crate::service::{Sessions, observing};
 use crate::session::request::Verb;
 use arrayvec::ArrayVec;
 use base::ids::{Match, RouteKind};
@@ -119,6 +119,9 @@ pub(super) fn route_message(
         if matches!(turn, Turn::First) && sessions.is_metered(slot) {
             return route_metered(sessions, slot, received, rest, (realm, uri));
         }
+        if observing::is_sampled(sessions, slot) {
+            return route_sampled(sessions, slot, received, rest, turn, (realm, uri));
+        }
         let (retain, frame) = (delivery.retain, Some(received.frame));
         let request = Screened { what: Request::Publish, policy: Match::Exact, uri, retain, payload, frame };
         (passage, rest) = (screening::screen(sessions, slot, &request, turn)?, &[]);
@@ -127,6 +130,34 @@ pub(super) fn route_message(
         return Ok(0);
     }
     route_passed::<false>(sessions, slot, received, rest, (realm, uri), passage)
+}
+
+/// As [`route_message`], for a session whose traffic is sampled.
+#[inline(never)]
+fn route_sampled(
+    sessions: &mut Sessions<impl WithMqtt>,
+    slot: Slot,
+    received: &Received<'_>,
+    rest: &[u8],
+    turn: Turn,
+    topic @ (_, uri): (RealmIndex, &str),
+) -> Result<usize, Error> {
+    let (retain, payload) = (received.message.delivery.retain, received.message.payload);
+    let routed = if matches!(turn, Turn::First) && observing::is_only_sampled(sessions, slot) {
+        route_metered(sessions, slot, received, rest, topic)
+    } else {
+        let frame = Some(received.frame);
+        let request = Screened { what: Request::Publish, policy: Match::Exact, uri, retain, payload, frame };
+        match screening::screen(sessions, slot, &request, turn) {
+            Ok(Passage::Waits) => return Ok(0),
+            passage => passage.and_then(|it| route_passed::<false>(sessions, slot, received, &[], topic, it)),
+        }
+    };
+    match routed {
+        Ok(used) => super::sampling::count_published(sessions, slot, received, topic, &rest[..used]),
+        Err(_) => observing::count_refused(sessions, slot, (Verb::Publish, uri), payload.len()),
+    }
+    routed
 }
 
 /// As [`route_message`], for a session that only rate limits restrict.
@@ -157,7 +188,16 @@ fn route_passed<const IS_METERED: bool>(
 ) -> Result<usize, Error> {
     let delivery = &received.message.delivery;
     let route = find_route(sessions, slot, (realm, uri), passage)? as usize;
-    let (cx, disclose) = (&mut sessions.router.cx, passage == Passage::Approved { disclose: true });
+    let disclose = passage == Passage::Approved { disclose: true };
+    if sessions.router.cx.env.config.spans.is_on()
+        && let Some(properties) =
+            spans::trace_message(&mut sessions.router, slot, (realm, uri), &received.message)
+    {
+        let publish = Publication::new(slot, realm, uri, route);
+        return publish_alone(sessions, publish, &received.with_properties(&properties), disclose)
+            .map(|()| 0);
+    }
+    let cx = &mut sessions.router.cx;
     let is_prompt = match delivery.qos {
         Qos::Zero => true,
         Qos::One => cx.clients.mqtt(slot).flow.owes_nothing() && !cx.routes.cache.at(route).delays_acks(),
@@ -171,7 +211,7 @@ fn route_passed<const IS_METERED: bool>(
     publish_alone(sessions, publish, received, disclose).map(|()| 0)
 }
 
-/// Publishes a message that is retained, discloses its publisher, or is acknowledged by the broker.
+/// Publishes a message that is retained or traced, discloses its publisher, or is acknowledged by the broker.
 #[inline(never)]
 fn publish_alone(
     sessions: &mut Sessions<impl WithMqtt>,

@@ -109,6 +109,12 @@ impl<'a> Received<'a> {
         Ok(())
     }
 
+    /// The same with other encoded properties.
+    pub fn with_properties(&self, properties: &'a [u8]) -> Self {
+        let delivery = Delivery { properties, ..self.message.delivery };
+        Self { message: Message { delivery, ..self.message }, ..*self }
+    }
+
     #[inline]
     fn has_format(&self, payload: &[u8]) -> bool {
         !self.is_text || std::str::from_utf8(payload).is_ok()

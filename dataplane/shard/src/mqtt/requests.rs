@@ -15,8 +15,8 @@ use crate::conn::mqtt::outbox;
 use crate::conn::mqtt::window::first_ack;
 use crate::mqtt::reading::Received;
 use crate::mqtt::screening::{self, Passage, Screened, Turn};
-use crate::mqtt::{WithMqtt, client_of, publish};
-use crate::service::Sessions;
+use crate::mqtt::{WithMqtt, client_of, publish, spans};
+use crate::service::{Sessions, observing};
 use base::ids::Match;
 use base::uri::order_name;
 use codec::mqtt::{self, Error, Properties, PublishProperties, Qos, Reason};
@@ -137,9 +137,15 @@ fn try_call(
     if !identity.is_anonymous() {
         identity.disclosed(owner.session).pack(&mut who);
     }
-    let (caller, terms) = (Caller { owner, request }, Terms { session: owner.session, timeout_ms, flags });
-    let calling = Calling { caller, terms, key: 0, who: &who, ppt: &[], from, payload: &payload };
-    let called = sessions.router.dealer.call(cx, realm, uri, &calling, &mut 0);
+    let (caller, mut terms) =
+        (Caller { owner, request }, Terms { session: owner.session, timeout_ms, flags });
+    let ppt = &spans::trace_request(cx, caller, (realm, uri), delivery.properties, &mut terms);
+    let calling = Calling { caller, terms, key: 0, who: &who, ppt, from, payload: &payload };
+    let call = |it: &mut Sessions<_>| it.router.dealer.call(&mut it.router.cx, realm, uri, &calling, &mut 0);
+    let called = match observing::is_sampled(sessions, slot) {
+        true => observing::call_sampled(sessions, slot, (uri, &[request], payload.bytes_len()), call),
+        false => call(sessions),
+    };
     called.map(|_| Progress::Called).map_err(|violation| Error::protocol(violation.text))
 }
 

@@ -449,7 +449,7 @@ fn undecided(router: &mut Router<Conns>, slot: Slot, request: &Request<'_>) -> O
         Verb::Call => (Permission::Call, Match::Exact, request.is_progressive()),
         Verb::Unsubscribe | Verb::Unregister => return None,
     };
-    Some((undecided_action(&router.cx, slot, permission, policy, uri, options.bytes())?, is_kept))
+    Some((undecided_action(&router.cx, slot, permission, policy, uri, &request.untraced_options())?, is_kept))
 }
 
 fn set(entries: &mut Vec<(String, OwnedValue)>, key: &str, value: OwnedValue) {

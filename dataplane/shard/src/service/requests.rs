@@ -3,7 +3,7 @@
 use crate::conn::pipelines::Kind;
 use crate::service::frontends::Frontends;
 use crate::service::held::Held;
-use crate::service::{Sessions, authorizer, procedures};
+use crate::service::{Sessions, authorizer, procedures, spans};
 use crate::session::request::{OwnedRequest, Request, Verb, name_of};
 use base::ids::RouteKind;
 use codec::wamp::Plain;
@@ -18,6 +18,7 @@ use router::dealer::calls::{CallState, Called};
 use router::dealer::register::Register;
 use router::error::RouterError;
 use router::mesh::{Caller, Owner, Terms};
+use router::spans::Traced;
 use router::values::Calling;
 use router::values::extra::PublishOptions;
 
@@ -38,7 +39,7 @@ impl<F: Frontends> Sessions<F> {
 
     /// Notes a message, by its name and URI, if its session is traced.
     pub(crate) fn trace(&mut self, slot: Slot, message: (&'static str, Option<&str>), bytes: usize) {
-        self.meta.traces.record_named(&mut self.router, slot, message, bytes);
+        self.meta.traces.record_named(&self.router, slot, message, bytes);
     }
 
     /// Applies limits and the authorizer to a request whose turn has come, and routes it.
@@ -54,6 +55,12 @@ impl<F: Frontends> Sessions<F> {
         let is_plain = matches!(request.verb, Verb::Publish | Verb::Call) && !self.needs_check(slot);
         match request.verb {
             _ if !is_plain && !self.allows(slot, request)? => Ok(()),
+            _ if !is_plain && self.session(slot).lacks_disclosure(request) => {
+                request.disclosed(|request| self.route(slot, request))
+            }
+            Verb::Publish | Verb::Call if !is_plain && super::observing::is_sampled(self, slot) => {
+                super::observing::route_sampled(self, slot, request)
+            }
             Verb::Publish => self.handle_publish(slot, request),
             Verb::Call => self.handle_call(slot, request),
             verb => self.pipelined(slot, (verb, request.id), |it| it.hold_route(slot, request)),
@@ -94,8 +101,10 @@ impl<F: Frontends> Sessions<F> {
             self.router.dealer.register(&mut self.router.cx, slot, request.id, &wanted);
         } else {
             let (get_retained, node_key) = request.subscribe_options(strict)?;
+            // The gateway and the test client take MQTT filters.
+            let (may_be_filter, shared, options) = (is_bridge || self.conn(slot).is_hosted(), None, None);
             let wanted =
-                Subscribe { realm, policy, uri, get_retained, node_key, shared: None, options: None };
+                Subscribe { realm, policy, uri, may_be_filter, get_retained, node_key, shared, options };
             self.router.broker.subscribe(&mut self.router.cx, slot, request.id, &wanted);
         }
         Ok(())
@@ -126,10 +135,12 @@ impl<F: Frontends> Sessions<F> {
         }
         let mut asked = request.publish_options(self.session(slot).strict)?;
         let mut extra = Vec::new();
-        if !asked.is_plain {
+        if !asked.is_plain || self.router.cx.is_due(Traced::Publication) {
             let cx = &mut self.router.cx;
             match request.publish_extra(cx.clients.session(slot), &mut cx.env, &mut asked)? {
-                Ok(packed) => extra = packed,
+                Ok(packed) => {
+                    extra = spans::trace_publication(&mut self.router, slot, *request, asked, packed)
+                }
                 Err(text) => {
                     self.send_refusal(slot, *request, (RouterError::InvalidArgument, text));
                     return Ok(());
@@ -171,14 +182,19 @@ impl<F: Frontends> Sessions<F> {
         if !self.continues(slot, id) {
             self.in_sequence(slot, Verb::Call, id)?;
         }
-        let cx = &mut self.router.cx;
-        let from = cx.clients.at(slot).serializer;
-        let (mut terms, key, ppt) = if request.has_options() {
+        let (mut terms, key, ppt) = if request.has_options() || self.router.cx.is_due(Traced::Call) {
+            let cx = &mut self.router.cx;
             let is_hosted = cx.clients.at(slot).is_hosted();
-            request.call_options(cx.clients.session(slot), &cx.env, is_hosted)?
+            let options = request.call_options(cx.clients.session(slot), &cx.env, is_hosted)?;
+            match options.0.is(Terms::WATCHED) || self.router.cx.is_due(Traced::Call) {
+                true => spans::trace_call(&mut self.router, slot, *request, options),
+                false => options,
+            }
         } else {
             (Terms::default(), 0, Vec::new())
         };
+        let cx = &mut self.router.cx;
+        let from = cx.clients.at(slot).serializer;
         let owner = cx.clients.owner(cx.env.me, slot);
         terms.session = owner.session;
         let session = cx.clients.session(slot);
@@ -228,7 +244,7 @@ impl<F: Frontends> Sessions<F> {
         let mut who = std::mem::take(&mut self.caller);
         who.clear();
         let identity = &self.session(owner.slot).identity;
-        if !identity.is_anonymous() {
+        if !identity.is_implied() {
             identity.disclosed(owner.session).pack(&mut who);
         }
         who

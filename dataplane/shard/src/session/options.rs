@@ -3,6 +3,7 @@
 
 use crate::session::request::{Request, name_of};
 use base::ids::Match;
+use codec::trace::WAMP_PARENT;
 use codec::wamp::{Dict, Value};
 use model::share::Invoke;
 use router::mesh::{CancelMode, Terms, Wish};
@@ -55,6 +56,7 @@ pub(super) fn call_terms(dict: &Dict<'_>, strict: bool) -> Result<Terms, BadOpti
 
 /// Reads the routing key of a CALL, which selects a callee of a shared registration, and whether only that
 /// callee may get the call (WAMP, advanced profile, "Sharded Registration"): flags of [`Terms`] and a hash.
+/// [`Terms::WATCHED`] tells of a trace context, which spares other calls a search for it.
 pub(super) fn call_key(dict: &Dict<'_>, strict: bool) -> Result<(u8, u64), BadOption> {
     let options = Options { message: "CALL", dict, strict };
     let (mut flags, mut hash) = (0, 0);
@@ -63,6 +65,7 @@ pub(super) fn call_key(dict: &Dict<'_>, strict: bool) -> Result<(u8, u64), BadOp
             ("runmode" | "rkey" | "_routing_key", Value::Null) => {}
             ("runmode", mode) if is_text(&mode, "partition") => flags |= Terms::PARTITION,
             ("runmode", _) if strict => return options.bad("runmode", "\"partition\""),
+            (WAMP_PARENT, _) => flags |= Terms::WATCHED,
             ("_routing_key", _) if flags & Terms::KEYED != 0 => {}
             ("rkey" | "_routing_key", value) => match key_hash(&value) {
                 Some(found) => (flags, hash) = (flags | Terms::KEYED, found),

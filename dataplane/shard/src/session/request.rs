@@ -8,13 +8,15 @@ use crate::session::options::{call_key, call_terms};
 use crate::session::rules::is_set;
 use crate::session::{Session, delivery};
 use base::limits::AUDIENCE_ENTRIES_MAX;
-use codec::wamp::{Dict, DictBuf, Message, Payload};
+use codec::trace::{WAMP_PARENT, WAMP_STATE};
+use codec::wamp::{Dict, DictBuf, Message, OwnedValue, Payload};
 use model::metrics::Counter;
 use router::context::Violation;
 use router::env::ShardEnv;
 use router::mesh::Terms;
 use router::values::extra::{self, Extra, PublishOptions, Refused};
 use router::values::options::{BadOption, idempotency_key, passthru};
+use std::borrow::Cow;
 
 pub(crate) use router::context::Request as Verb;
 
@@ -73,9 +75,22 @@ impl<'a> Request<'a> {
         Some(Self::new(verb, *id, options, uri, payload))
     }
 
-    /// The options as the client has sent them, for the dynamic authorizer.
+    /// The options as the client has sent them.
     pub const fn original_options(&self) -> &'a Dict<'a> {
         self.options
+    }
+
+    /// The encoded options for the dynamic authorizer. With a trace context, no verdict could be cached.
+    pub fn untraced_options(&self) -> Cow<'a, [u8]> {
+        if self.options.get(WAMP_PARENT).is_none() {
+            return self.options.bytes().into();
+        }
+        let others = self.options.iter().filter(|(key, _)| ![WAMP_PARENT, WAMP_STATE].contains(&&**key));
+        let others: Vec<_> = others.map(|(key, value)| (key.to_string(), value.to_owned())).collect();
+        match others.is_empty() {
+            true => Cow::default(),
+            false => OwnedValue::Dict(others).to_bytes(self.options.serializer()).into(),
+        }
     }
 
     pub fn bytes_len(&self) -> usize {

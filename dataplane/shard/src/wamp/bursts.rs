@@ -14,15 +14,23 @@ use identity::Slot;
 use model::metrics::Counter;
 use router::broker::publish::{Batch, Publish};
 use router::routes::series::SeriesRoutes;
+use router::spans::Traced;
 
 pub(super) fn handle_burst(
     sessions: &mut Sessions<impl Frontends>,
     slot: Slot,
     code: u64,
-    burst: &mut [Plain<'_>],
+    mut burst: &mut [Plain<'_>],
 ) {
+    sessions.router.cx.env.metrics.add(Counter::MessagesReceived, burst.len() as u64);
+    if is_due(sessions, code) {
+        let done = start_traces(sessions, slot, code, burst);
+        burst = &mut burst[done..];
+        if burst.is_empty() {
+            return;
+        }
+    }
     let cx = &mut sessions.router.cx;
-    cx.env.metrics.add(Counter::MessagesReceived, burst.len() as u64);
     let from = cx.clients.at(slot).serializer;
     let done = match code {
         code::PUBLISH => request_burst(sessions, slot, burst, publish_burst),
@@ -44,6 +52,40 @@ pub(super) fn handle_burst(
         sessions.end_request(slot, outcome);
     }
     sessions.settle();
+}
+
+#[inline(always)]
+fn is_due(sessions: &Sessions<impl Frontends>, code: u64) -> bool {
+    match code {
+        code::PUBLISH => sessions.router.cx.is_due(Traced::Publication),
+        code::CALL => sessions.router.cx.is_due(Traced::Call),
+        _ => false,
+    }
+}
+
+/// Handles the first requests one by one, as long as they start traces. Returns how many are done with.
+#[cold]
+fn start_traces(
+    sessions: &mut Sessions<impl Frontends>,
+    slot: Slot,
+    code: u64,
+    burst: &[Plain<'_>],
+) -> usize {
+    let options = &Dict::empty(sessions.conn(slot).serializer);
+    for (done, Plain { id, uri, payload }) in burst.iter().enumerate() {
+        if !is_due(sessions, code) {
+            return done;
+        }
+        let outcome = match code {
+            code::CALL => sessions.handle_call(slot, &Request::new(Verb::Call, *id, options, uri, payload)),
+            _ => sessions.handle_publish(slot, &Request::new(Verb::Publish, *id, options, uri, payload)),
+        };
+        sessions.end_request(slot, outcome);
+        if !sessions.router.cx.clients.has_session(slot) {
+            break;
+        }
+    }
+    burst.len()
 }
 
 /// Returns how many of the first requests `handle` has handled.

@@ -269,6 +269,21 @@ fn a_cached_verdict_holds_for_equal_requests_until_it_expires() {
 }
 
 #[test]
+fn a_cached_verdict_holds_whatever_the_trace_context() {
+    everywhere(|realm| {
+        let ann = realm.guest();
+        let publish = |trace: u32| {
+            let parent = format!("00-{trace:032x}-00f067aa0ba902b7-01");
+            json!([16, 1, {"acknowledge": true, "_traceparent": parent, "_tracestate": "a=b"}, "a.t"])
+        };
+        realm.send(ann, publish(1));
+        assert_eq!(realm.decide(json!({"allow": true, "cache": true}))[3], json!({"acknowledge": true}));
+        realm.hears(ann);
+        assert_eq!(realm.send(ann, publish(2))[0][0], 17);
+    });
+}
+
+#[test]
 fn requests_keep_their_order_and_a_client_that_is_far_ahead_waits() {
     everywhere(|realm| {
         let (ann, reader) = (realm.guest(), realm.guest());
