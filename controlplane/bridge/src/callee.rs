@@ -1,6 +1,7 @@
 //! Registers procedures and answers their calls, many at a time.
 
 use crate::client::HttpError;
+use crate::headers;
 use crate::session::{EMPTY, Session};
 use base::uri::wamp;
 use codec::wamp::OwnedValue;
@@ -16,6 +17,8 @@ pub struct Call {
     pub procedure: String,
     pub args: OwnedValue,
     pub kwargs: OwnedValue,
+    /// The headers of its trace context.
+    pub context: Vec<(String, String)>,
     /// The number of calls that this session is working on already.
     pub open: usize,
 }
@@ -92,7 +95,9 @@ pub async fn serve<F: Future<Output = Outcome> + 'static>(
             }
             code::INVOCATION => match registered.get(&id).zip(message.payload()) {
                 Some((uri, (args, kwargs))) => {
-                    let outcome = perform(Call { procedure: (*uri).clone(), args, kwargs, open: open.len() });
+                    let (procedure, context) =
+                        ((*uri).clone(), headers::of_context(&message.take(3).unwrap_or(EMPTY)));
+                    let outcome = perform(Call { procedure, args, kwargs, context, open: open.len() });
                     open.insert(request, tasks.spawn_local(async move { (request, outcome.await) }));
                 }
                 None => answer(&mut session, request, Err(CallError::invalid("the call has no JSON form"))),

@@ -17,6 +17,9 @@ pub struct Delivery {
     pub message_id: String,
     pub topic: String,
     pub body: String,
+    /// The headers of its trace context.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub context: Vec<(String, String)>,
     /// The status of the last attempt.
     pub status: Option<u16>,
     pub error: String,

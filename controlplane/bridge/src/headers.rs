@@ -2,6 +2,7 @@
 
 use crate::secrets;
 use apispec::HOP_BY_HOP;
+use codec::trace::{Context, PARENT, STATE, WAMP_PARENT, WAMP_STATE};
 use codec::wamp::OwnedValue;
 use http::header::{CONNECTION, HeaderMap, HeaderName, HeaderValue};
 
@@ -28,6 +29,21 @@ pub fn given(value: Option<&OwnedValue>) -> Result<HeaderMap, String> {
     }
     remove_hop_by_hop(&mut headers);
     Ok(headers)
+}
+
+/// The headers for the trace context in the details of an EVENT or INVOCATION.
+pub fn of_context(details: &OwnedValue) -> Vec<(String, String)> {
+    let text = |key| details.get(key).and_then(OwnedValue::as_str).unwrap_or_default();
+    let context = Context::new(text(WAMP_PARENT), text(WAMP_STATE));
+    let texts = context.iter().flat_map(|context| context.named([PARENT, STATE]));
+    texts.map(|(name, text)| (name.to_owned(), text.to_owned())).collect()
+}
+
+/// Adds the result of [`of_context`], unless there is a context already.
+pub fn add_context(headers: &mut HeaderMap, context: &[(String, String)]) {
+    if !headers.contains_key(PARENT) {
+        headers.extend(context.iter().filter_map(|(name, text)| checked(name, text).ok()));
+    }
 }
 
 pub fn checked(name: &str, value: &str) -> Result<(HeaderName, HeaderValue), String> {

@@ -1,9 +1,9 @@
 //! The bridge: the process that sends HTTP requests for a node.
 //!
 //! ```text
-//!                                  ┌ callee ─▶ forward, service ┐
-//! data plane ◀─ sessions by socket ┤                            ├▶ client ─▶ reach ─▶ servers
-//!                                  └ subscriber ─▶ webhook ─────┘
+//!                                  ┌ callee ─▶ forward, service, collector ┐
+//! data plane ◀─ sessions by socket ┤                                       ├▶ client ─▶ reach ─▶ servers
+//!                                  └ subscriber ─▶ webhook ────────────────┘
 //! control plane ─ control socket ─▶ process          └▶ failed (files)
 //! ```
 //! Invariants: each service, each webhook and the upstreams of each realm have their own session, so none
@@ -11,6 +11,7 @@
 
 mod callee;
 mod client;
+mod collector;
 mod failed;
 mod forward;
 mod headers;

@@ -2,6 +2,7 @@
 
 use crate::callee::{Call, CallError, Outcome, TOO_MANY_REQUESTS};
 use crate::client::{Client, parse_url};
+use crate::collector::Collector;
 use crate::forward;
 use crate::receiver::Receiver;
 use crate::service::Service;
@@ -17,12 +18,13 @@ pub(crate) struct Plan {
     upstreams: BTreeMap<String, Vec<Url>>,
     services: BTreeMap<String, Service>,
     pub receivers: BTreeMap<String, Rc<Receiver>>,
+    collector: Option<Collector>,
 }
 
 /// The purpose of one session. A reload keeps the sessions whose duty stays the same.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Duty {
-    /// Without a service: `forward`.
+    /// Without a service: `forward`, or the export of spans.
     Callee { realm: String, service: Option<String>, procedures: Vec<String> },
     /// Receives the events of a webhook.
     Subscriber { realm: String, webhook: String, pattern: [String; 2] },
@@ -40,7 +42,9 @@ impl Plan {
     pub fn read(config: &Outbound) -> Result<Self, String> {
         let client = Rc::new(Client::new(&config.bridge)?);
         let (upstreams, services, receivers) = Default::default();
-        let mut plan = Self { client, upstreams, services, receivers };
+        let collector = config.tracing.is_on().then(|| Collector::new(&config.tracing)).transpose();
+        let collector = collector.map_err(|reason| format!("tracing: {reason}"))?;
+        let mut plan = Self { client, upstreams, services, receivers, collector };
         for upstream in &config.upstreams {
             let url = parse_url("upstream.url", &upstream.url)?;
             plan.upstreams.entry(upstream.realm.clone()).or_default().push(url);
@@ -73,7 +77,12 @@ impl Plan {
             webhook: name.clone(),
             pattern: [receiver.config.policy.clone(), receiver.config.topic.clone()],
         });
-        forwards.chain(services).chain(webhooks).collect()
+        let spans = self.collector.iter().map(|collector| Duty::Callee {
+            realm: collector.config.realm.clone(),
+            service: None,
+            procedures: vec![Outbound::SPANS.to_owned()],
+        });
+        forwards.chain(services).chain(webhooks).chain(spans).collect()
     }
 
     pub async fn perform(self: Rc<Self>, realm: String, service: Option<String>, call: Call) -> Outcome {
@@ -83,6 +92,9 @@ impl Plan {
         let gone = || CallError::new(wamp::NO_SUCH_PROCEDURE, "the configuration has changed");
         match service {
             Some(name) => self.services.get(&name).ok_or_else(gone)?.perform(&self.client, call).await,
+            None if call.procedure == Outbound::SPANS => {
+                self.collector.as_ref().ok_or_else(gone)?.perform(&self.client, call).await
+            }
             None => forward::perform(&self.client, self.upstreams.get(&realm).ok_or_else(gone)?, call).await,
         }
     }

@@ -5,7 +5,7 @@ use crate::webhook::{Role, Webhook};
 use crate::{callee, session, subscriber};
 use local::bridge_socket::{self, Question};
 use local::signals::take_hang_ups;
-use model::config::Config;
+use model::config::{Config, Outbound};
 use model::process::{Failure, Process, status};
 use model::security::order::Reply;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -135,7 +135,8 @@ impl Bridge {
             Duty::Callee { realm, service, procedures } => spawn_local(async move {
                 let perform = |call| plan.borrow().clone().perform(realm.clone(), service.clone(), call);
                 let serve = async |session| callee::serve(session, &procedures, perform).await;
-                session::keep(&data_dir, &realm, service.as_deref().unwrap_or("forward"), serve).await;
+                let own = if procedures == [Outbound::SPANS] { "tracing" } else { "forward" };
+                session::keep(&data_dir, &realm, service.as_deref().unwrap_or(own), serve).await;
             }),
             Duty::Subscriber { realm, webhook: name, .. } => {
                 let webhook = Rc::clone(&self.webhooks[&name].0);

@@ -59,9 +59,10 @@ impl Receiver {
     }
 
     async fn post(&self, delivery: &Delivery, seconds: u64) -> Result<Response, String> {
-        let Delivery { message_id, body, .. } = delivery;
+        let Delivery { message_id, body, context, .. } = delivery;
         let mut request = Request { body: body.clone().into(), needs_body: false, ..self.request.clone() };
         request.headers.extend([headers::checked("webhook-id", message_id)?]);
+        headers::add_context(&mut request.headers, context);
         request.headers.insert("webhook-timestamp", seconds.into());
         if !self.keys.is_empty() {
             let signed = format!("{message_id}.{seconds}.{body}");

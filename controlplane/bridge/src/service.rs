@@ -48,11 +48,12 @@ impl Service {
         outcome(client, client.retrying(&tokens.apply(&token, &request)?, pauses()).await?)
     }
 
-    fn request(&self, Call { procedure, args, kwargs, .. }: Call) -> Result<Request, String> {
+    fn request(&self, Call { procedure, args, kwargs, context, .. }: Call) -> Result<Request, String> {
         let procedure =
             self.procedures.iter().find(|it| it.uri == procedure).ok_or("the procedure is gone")?;
         let mut headers = headers::given(kwargs.get(HEADERS))?;
         headers.extend(self.headers.clone());
+        headers::add_context(&mut headers, &context);
         headers.entry(ACCEPT).or_insert(headers::JSON);
         let mut url = self.url.clone();
         let path = fill(&procedure.path, &kwargs)?;

@@ -4,6 +4,7 @@
 //! keep the latest events, so the one that takes over can send those published during the change.
 
 use crate::failed::Delivery;
+use crate::headers;
 use crate::session::{Received, Session};
 use crate::webhook::{Queue, Role, Webhook};
 use base::time::iso_8601;
@@ -79,6 +80,7 @@ fn delivery(config: &config::Webhook, id: u64, mut event: Received) -> Option<De
         message_id: format!("msg_{}_{publication}", config.name),
         topic: topic.to_owned(),
         body: String::from_utf8(OwnedValue::dict(body).to_bytes(Serializer::Json)).ok()?,
+        context: headers::of_context(&details),
         status: None,
         error: String::new(),
         attempts: Vec::new(),

@@ -82,7 +82,8 @@ impl Queue {
     }
 
     fn bytes_of(delivery: &Delivery) -> u64 {
-        (size_of::<Delivery>() + delivery.topic.len() + delivery.body.len()) as u64
+        let context: usize = delivery.context.iter().map(|(name, text)| name.len() + text.len()).sum();
+        (size_of::<Delivery>() + delivery.topic.len() + delivery.body.len() + context) as u64
     }
 }
 

@@ -5,6 +5,8 @@ mod process;
 mod reach;
 mod server;
 mod services;
+mod spans;
+mod tracing;
 mod webhooks;
 
 use serde_json::{Value, json};

@@ -22,6 +22,8 @@ pub struct Seen {
     pub target: String,
     pub headers: BTreeMap<String, String>,
     pub body: String,
+    /// The body, which need not be text.
+    pub bytes: Vec<u8>,
 }
 
 pub enum Act {
@@ -103,9 +105,10 @@ fn serve(stream: impl Read + Write, connection: usize, act: &impl Fn(Seen) -> Ac
         let headers: BTreeMap<_, _> =
             pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         let length = headers.get("content-length").map_or(0, |length| length.parse().unwrap());
-        let mut body = String::new();
-        (&mut stream).take(length).read_to_string(&mut body).ok()?;
-        match act(Seen { connection, method: words.next()?, target: words.next()?, headers, body }) {
+        let mut bytes = Vec::new();
+        (&mut stream).take(length).read_to_end(&mut bytes).ok()?;
+        let body = String::from_utf8_lossy(&bytes).into_owned();
+        match act(Seen { connection, method: words.next()?, target: words.next()?, headers, body, bytes }) {
             Act::Answer(status, lines, body) => {
                 let text =
                     format!("HTTP/1.1 {status} X\r\n{lines}content-length: {}\r\n\r\n{body}", body.len());
