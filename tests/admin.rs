@@ -253,7 +253,7 @@ fn a_key_that_its_realm_would_refuse_comes_with_a_warning() {
 
 #[test]
 fn a_command_says_when_its_default_realm_is_missing() {
-    let node = Node::with(Setup { tables: "[[realm]]\nname = \"shop\"\n".into(), ..Setup::default() });
+    let node = Node::with(Setup::tables("[[realm]]\nname = \"shop\"\n[[realm]]\nname = \"farm\"\n"));
     for command in [&["user", "list"][..], &["session", "show", "sensor"]] {
         assert!(refused(&node, command).contains("no realm \"realm1\"; name another with --realm"));
     }

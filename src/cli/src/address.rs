@@ -3,6 +3,7 @@
 use base::labels;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::net::IpAddr;
 use std::str::FromStr;
 use url::Url;
 
@@ -28,6 +29,13 @@ labels! {
         WebSocket = "ws",
         RawSocket = "rs",
         Mqtt = "mqtt",
+    }
+}
+
+impl Address {
+    /// Whether a connection is encrypted, or stays on this machine.
+    pub fn is_private(&self) -> bool {
+        self.is_tls || self.host == "localhost" || self.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
     }
 }
 

@@ -7,9 +7,11 @@ pub mod changes;
 pub mod cluster;
 pub mod consensus;
 pub mod contexts;
+mod import;
 pub mod orders;
 pub mod partitions;
 pub mod rebalance;
+mod retained;
 pub mod sessions;
 mod top;
 

@@ -1,13 +1,18 @@
 //! The command line.
 
 mod api;
+mod ban;
 mod consensus;
 mod context;
 mod coordination;
+mod fleets;
+pub mod import;
 mod login;
+pub mod messaging;
 mod options;
 mod partition;
 mod realm_settings;
+pub mod retained;
 mod secret;
 mod security;
 mod webhook;
@@ -48,6 +53,8 @@ pub enum Command {
     Data,
     /// Run the bridge alone: it sends the HTTP requests of upstreams, services and webhooks
     Bridge,
+    #[command(flatten)]
+    Messaging(messaging::MessagingCommand),
     /// Check a configuration file, or print the default
     #[command(subcommand)]
     Config(ConfigCommand),
@@ -94,6 +101,9 @@ pub enum Command {
     /// List or end sessions of the whole cluster
     #[command(subcommand)]
     Session(SessionCommand),
+    /// Keep users, client ids or addresses out for a time; list clients that flap
+    #[command(subcommand)]
+    Ban(ban::BanCommand),
     /// Make, list and remove the API keys of users
     #[command(subcommand)]
     ApiKey(ApiKeyCommand),
@@ -108,6 +118,12 @@ pub enum Command {
     /// Check, load, list or remove specifications of the API gateway
     #[command(subcommand)]
     Api(api::ApiCommand),
+    /// Bring the users and permissions of mosquitto or Crossbar.io along
+    #[command(subcommand)]
+    Import(import::ImportCommand),
+    /// List, show and remove retained messages
+    #[command(subcommand)]
+    Retained(retained::RetainedCommand),
     /// Show the webhooks of the running node, list their failed events, or send those again
     #[command(subcommand)]
     Webhook(webhook::WebhookCommand),
@@ -360,6 +376,9 @@ Examples:
   signalbox config check signalbox.toml      find mistakes in it
   signalbox run --config signalbox.toml      run a node with it
   signalbox status                           what the running node does
+  signalbox sub 'sensors/#'                  print what MQTT devices publish
+  signalbox pub com.example.news hello       publish an event
+  signalbox call com.example.add 2 3         call a procedure
   signalbox reload                           apply changes of its configuration
   signalbox restart data                     the same for those that need new shards or listeners
   signalbox realm add com.example.app        open a realm without a restart

@@ -3,6 +3,7 @@
 //! This crate knows neither plane. It hands the commands that need one back to the executable as a [`Task`].
 
 mod address;
+mod client;
 mod commands;
 mod contexts;
 mod grammar;
@@ -68,6 +69,7 @@ impl Cli {
                 return perform(Task::Check { elsewhere }, &options);
             }
             Command::Config(ConfigCommand::Default) => Ok(model::config::default_text()),
+            Command::Messaging(command) => return Ok(client::run(command, &admin()?)),
             Command::Context(command) => command.run(&options).map_err(OperatorError::Refused),
             Command::Status => commands::status(&admin()?),
             Command::Top { interval, count } => {
@@ -85,11 +87,14 @@ impl Cli {
             Command::Group(command) => order(&admin()?, &command.order()),
             Command::Coordination(command) => order(&admin()?, &command.order()),
             Command::Source(command) => order(&admin()?, &command.order()),
+            Command::Ban(command) => order(&admin()?, &command.order()),
             Command::Grant(command) => order(&admin()?, &command.order()),
             Command::ApiKey(command) => order(&admin()?, &command.order()),
             Command::Ticket(command) => order(&admin()?, &command.order()),
             Command::Token(command) => order(&admin()?, &command.order()),
             Command::Webhook(command) => order(&admin()?, &command.order()),
+            Command::Import(command) => command.run(&admin()?),
+            Command::Retained(command) => command.run(&admin()?),
             Command::Session(command) => session(&admin()?, command),
             Command::Backup(BackupCommand::Create { file }) => backup::create(&admin()?, file.as_deref()),
             Command::Backup(BackupCommand::Verify { file }) => backup::verify(&file, options.json),

@@ -6,7 +6,7 @@ use clap::Args;
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Login")]
 pub struct LoginArgs {
     /// Log in as this user; without a secret, the password is asked for [env: SIGNALBOX_USER]

@@ -67,7 +67,10 @@ impl Options {
     /// What these options would put into a context.
     pub(super) fn given(&self) -> Result<Context, String> {
         let mut context = Context { ca: self.ca.clone(), ..Context::default() };
-        self.url.iter().try_for_each(|url| context.set_url(url))?;
+        self.url
+            .iter()
+            .try_for_each(|url| context.set_url(url))
+            .map_err(|error| format!("--url: {error}"))?;
         Ok(context)
     }
 
