@@ -1,6 +1,6 @@
 //! Runs the shell examples of a page in their order, against a default node in a network namespace.
 
-use super::{autobahn, blocks, has, read, skip, succeeds};
+use super::{autobahn, blocks, has, read, root, skip, succeeds};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -12,6 +12,10 @@ struct Page {
     config: &'static str,
     /// Commands that run before the examples.
     before: &'static str,
+    /// Commands that run after them.
+    after: &'static str,
+    /// Whether the page is the README of an application. Its commands then run in a copy of its folder.
+    is_application: bool,
     /// Whether README's program runs beside the node.
     has_service: bool,
     /// Placeholders, and what a reader would write for them.
@@ -27,8 +31,38 @@ fn the_readme() {
         path: "README.md",
         has_service: true,
         left_out: &["cargo "],
-        fill_in: &[("-m hi", "-m hi; until grep 'event: .*hi' service.log; do sleep 0.1; done")],
-        prints: &[r#"{"args":[5],"kwargs":{}}"#],
+        fill_in: &[
+            ("-m hi", "-m hi; until grep 'event: .*hi' service.log; do sleep 0.1; done"),
+            OWN_TERMINAL,
+        ],
+        prints: &["sensors/kitchen 21.5\n", "Hello, Ann\n", r#"{"args":[5],"kwargs":{}}"#],
+        ..Page::default()
+    });
+}
+
+#[test]
+fn getting_started() {
+    run(&Page {
+        path: "docs/start/getting-started.md",
+        left_out: &["Signalbox 0.", " install ", "curl ", "signalbox run"],
+        fill_in: &[OWN_TERMINAL],
+        prints: &["com.example.news hello\n", "1 two\n"],
+        ..Page::default()
+    });
+}
+
+#[test]
+fn bans() {
+    let prints = &["client_id pump-7 is banned until 2", "reconnects every second\n", "ban removed\n"];
+    run(&Page { path: "docs/guides/bans.md", prints, ..Page::default() });
+}
+
+#[test]
+fn commands_and_contexts() {
+    run(&Page {
+        path: "docs/guides/commands.md",
+        fill_in: &[OWN_TERMINAL],
+        prints: &["com.example.news hello 42\n", "Hello, Ann\n", "sensors/kitchen 21.50\n", "use no context"],
         ..Page::default()
     });
 }
@@ -61,8 +95,14 @@ fn realms_are_isolated() {
 
 #[test]
 fn the_gateway() {
-    let prints = &[r#"{"args":[5],"kwargs":{}}"#, "publication_id"];
+    let prints = &[r#"{"args":[5],"kwargs":{}}"#, r#"{"topic":"sensors/kitchen","payload":"21.5""#];
     run(&Page { path: "docs/guides/gateway.md", has_service: true, prints, ..Page::default() });
+}
+
+#[test]
+fn looking_at_messages() {
+    let prints = &["sensors/kitchen        4 B  21.5", "1 retained message removed", r#""payload":"start""#];
+    run(&Page { path: "docs/operating/messages.md", prints, ..Page::default() });
 }
 
 #[test]
@@ -96,6 +136,13 @@ fn coordination() {
 #[test]
 fn security() {
     run(&Page { path: "docs/guides/security.md", prints: &["publication_id"], ..Page::default() });
+}
+
+#[test]
+fn fleets() {
+    let prints =
+        &["devices/pump/state on", "Allowed by the grant of devices/${user}/# to the group devices."];
+    run(&Page { path: "docs/guides/fleets.md", left_out: &["--cert "], prints, ..Page::default() });
 }
 
 #[test]
@@ -221,6 +268,41 @@ fn loadgen() {
     });
 }
 
+#[test]
+fn the_poll() {
+    let modules = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("interop/js/node_modules");
+    if !(has("node") && has("chromium") && modules.join("playwright-core").exists()) {
+        return skip("examples/poll", "it needs node, chromium and `tests/interop/run.sh install`");
+    }
+    run(&Page {
+        path: "examples/poll/README.md",
+        is_application: true,
+        left_out: &["pip install"],
+        after: concat!(
+            "until curl 127.0.0.1:8000 > /dev/null 2>&1; do sleep 0.1; done\n",
+            "NODE_PATH='",
+            env!("CARGO_TARGET_TMPDIR"),
+            "/../interop/js/node_modules' node '",
+            env!("CARGO_MANIFEST_DIR"),
+            "/tests/documents/poll.js' \"$(command -v chromium)\"",
+        ),
+        prints: &["both windows show the vote"],
+        ..Page::default()
+    });
+}
+
+#[test]
+fn the_fleet() {
+    run(&Page {
+        path: "examples/fleet/README.md",
+        is_application: true,
+        left_out: &["pip install"],
+        after: "! as valve-2 sub valves/valve-2/state --count 1",
+        prints: &["valves/valve-2/state closed\n", "valves/valve-1/state open\nrefused\n", "is banned until"],
+        ..Page::default()
+    });
+}
+
 fn run(page: &Page) {
     if let Some(tool) = ["curl", "ip", "mosquitto_pub", "timeout"].into_iter().find(|tool| !has(tool)) {
         return skip(page.path, &format!("{tool} is not installed"));
@@ -238,6 +320,7 @@ fn run(page: &Page) {
         .args(NAMESPACES)
         .args(["bash", "-c", &script])
         .env("PATH", format!("{}:{}", binary.display(), std::env::var("PATH").unwrap_or_default()))
+        .env("XDG_CONFIG_HOME", folder.path())
         .current_dir(folder.path())
         .stdin(Stdio::null())
         .output()
@@ -264,13 +347,18 @@ fn script(page: &Page, folder: &Path) -> Option<String> {
         script += &format!("{:?} -u hello.py > service.log 2>&1 &\n", autobahn()?);
         script += "until grep -qs '2 + 3' service.log; do sleep 0.1; done\n";
     }
+    if page.is_application {
+        let source = root().join(page.path).with_file_name("");
+        script += &format!("cp -r {source:?} application\ncd application\n");
+        script += &format!("python() {{ {:?} \"$@\"; }}\n", autobahn()?);
+    }
     let mut examples = commands(&read(page.path), page.left_out);
     assert!(!examples.is_empty(), "{} has no examples", page.path);
     for (placeholder, value) in page.fill_in {
         assert!(examples.contains(placeholder), "{} does not say {placeholder:?}", page.path);
         examples = examples.replace(placeholder, value);
     }
-    Some(format!("{script}set -x\n{}\n{examples}", page.before))
+    Some(format!("{script}set -x\n{}\n{examples}{}", page.before, page.after))
 }
 
 /// The `sh` blocks of a page, and the commands of its `console` blocks.
@@ -285,5 +373,10 @@ fn commands(page: &str, left_out: &[&str]) -> String {
     kept.map(commands).collect()
 }
 
+/// Starts a `signalbox reply`, and waits until it is ready.
+const OWN_TERMINAL: (&str, &str) = (
+    "# in a terminal of its own",
+    "> calls.log 2>&1 &\nuntil grep -qs ': registered' calls.log; do sleep 0.1; done",
+);
 /// A network for the default ports, and process ids that end with the script.
 const NAMESPACES: [&str; 5] = ["--map-root-user", "--net", "--pid", "--kill-child", "--mount-proc"];
