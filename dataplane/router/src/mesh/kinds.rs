@@ -21,9 +21,13 @@ pub enum Lookup {
     /// A connection of the sender holds the id from now on. It is answered like `Ask`.
     Enter,
     Ask,
+    /// A connection of another node claims the id. It is answered like `Ask`.
+    Visit,
     Leave,
     Answer {
         is_in_use: bool,
+        /// How often the id has connected lately.
+        connects: u16,
     },
 }
 

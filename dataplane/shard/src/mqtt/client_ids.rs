@@ -20,6 +20,7 @@ pub(super) struct Name(pub [u8; 16]);
 pub(super) struct Rank {
     /// Since 1970-01-01 UTC.
     pub connected_ms: u64,
+    /// The microseconds in its highest ten bits, then random ones. In release 0.1.0 all are random.
     pub lot: u32,
 }
 
@@ -64,6 +65,17 @@ impl ClientIds {
     pub(super) fn after(&self, name: Option<Name>) -> impl Iterator<Item = ClientIdClaim> {
         let later = self.0.range((name.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
         later.map(|(name, holder)| ClientIdClaim { name: *name, rank: holder.rank() })
+    }
+}
+
+impl Rank {
+    pub const fn new(connected_us: u64, random: u32) -> Self {
+        Self { connected_ms: connected_us / 1_000, lot: ((connected_us % 1_000) as u32) << 22 | random >> 10 }
+    }
+
+    /// A rank that is made of a later time is higher.
+    pub fn connected_us(self) -> u64 {
+        self.connected_ms.saturating_mul(1_000).saturating_add((self.lot >> 22).min(999).into())
     }
 }
 

@@ -20,6 +20,7 @@ use crate::conn::conns::Conns;
 use crate::conn::mqtt::Stage;
 use crate::mqtt::client_ids::{CLAIM_BYTES, ClientIdClaim, Name, Rank};
 use crate::mqtt::directory::{Directory, home};
+use crate::mqtt::flapping::{self, Connects};
 use crate::mqtt::will_barriers::WillBarriers;
 use crate::mqtt::{Mqtt, WithMqtt, client_of, connect, ending, outranked};
 use crate::service::Sessions;
@@ -49,6 +50,7 @@ pub(super) struct Takeovers {
     pub barriers: WillBarriers,
     /// Of the client ids whose home this shard is.
     directory: Directory,
+    connects: Connects,
     /// When each round stops waiting for the directory, in order.
     lookups: VecDeque<(Instant, u64)>,
 }
@@ -94,8 +96,8 @@ fn name_of(cx: &mut Context<Conns>, slot: Slot) -> Name {
 fn announce(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, name: Name, rival: Option<Rank>) {
     let cx = &mut sessions.router.cx;
     let Some(greeting) = &mut cx.clients.mqtt(slot).greeting else { return };
-    let connected_ms = cx.env.unix_ms().max(rival.map_or(0, |rank| rank.connected_ms.saturating_add(1)));
-    let claim = ClientIdClaim { name, rank: Rank { connected_ms, lot: cx.env.rng.u32(..) } };
+    greeting.connected_us = cx.env.unix_us().max(rival.map_or(0, |it| it.connected_us().saturating_add(1)));
+    let claim = ClientIdClaim { name, rank: Rank::new(greeting.connected_us, cx.env.rng.u32(..)) };
     let Mqtt { client_ids, takeovers, .. } = sessions.frontends.mqtt();
     client_ids.insert(claim, slot);
     let is_assigned = greeting.answer.assigned_client_id.is_some();
@@ -131,9 +133,33 @@ fn look_up(sessions: &mut Sessions<impl WithMqtt>, token: u64, lookup: Lookup, c
     }
     match cx.env.config.shards {
         1 if token == 0 => {}
-        1 => begin_round(sessions, token, claim, false),
+        1 => {
+            let connects = count_connect(sessions, token, lookup, claim.name);
+            take_lookup_answer(sessions, token, claim, (false, connects));
+        }
         _ => send_lookup(sessions, home, token, lookup, claim),
     }
+}
+
+/// Counts a new connection of a client id at its home shard. An id that the node has assigned has no round.
+fn count_connect(sessions: &mut Sessions<impl WithMqtt>, token: u64, lookup: Lookup, name: Name) -> u16 {
+    let (cx, connects) = (&sessions.router.cx, &mut sessions.frontends.mqtt().takeovers.connects);
+    let is_new = token != 0 && matches!(lookup, Lookup::Enter | Lookup::Visit);
+    if is_new { connects.count(&cx.env, &cx.clients.config.mqtt, name) } else { 0 }
+}
+
+fn take_lookup_answer(
+    sessions: &mut Sessions<impl WithMqtt>,
+    token: u64,
+    claim: ClientIdClaim,
+    (is_in_use, connects): (bool, u16),
+) {
+    if let Some(&Round { asker: Asker::Slot(slot), .. }) =
+        sessions.frontends.mqtt().takeovers.rounds.get(&token)
+    {
+        flapping::check(sessions, slot, connects);
+    }
+    begin_round(sessions, token, claim, is_in_use);
 }
 
 /// Asks all shards for the rounds whose home shard has stalled.
@@ -176,18 +202,19 @@ pub(crate) fn lookup_from_shard(
     let directory = &mut sessions.frontends.mqtt().takeovers.directory;
     let is_in_use = match lookup {
         Lookup::Enter => directory.enter(claim.name),
-        Lookup::Ask => directory.has(claim.name),
+        Lookup::Ask | Lookup::Visit => directory.has(claim.name),
         Lookup::Leave => {
             directory.leave(sessions.router.cx.env.now, claim.name);
             return expire_directory(sessions);
         }
-        Lookup::Answer { is_in_use } => {
-            begin_round(sessions, token, claim, is_in_use);
+        Lookup::Answer { is_in_use, connects } => {
+            take_lookup_answer(sessions, token, claim, (is_in_use, connects));
             return end_late_lookups(sessions);
         }
     };
     if token != 0 {
-        send_lookup(sessions, from, token, Lookup::Answer { is_in_use }, claim);
+        let connects = count_connect(sessions, token, lookup, claim.name);
+        send_lookup(sessions, from, token, Lookup::Answer { is_in_use, connects }, claim);
     }
 }
 
@@ -325,7 +352,7 @@ pub(crate) fn claims_from_node(
                 .rounds
                 .insert(token, Round::new(Asker::Node { guest, rivals }));
             match ClientIdClaim::unpack(packed).next().filter(|_| packed.len() == CLAIM_BYTES) {
-                Some(claim) => look_up(sessions, token, Lookup::Ask, claim),
+                Some(claim) => look_up(sessions, token, Lookup::Visit, claim),
                 None => ask_shards(sessions, token, (true, NodeSet::EMPTY), packed),
             }
         }
