@@ -16,6 +16,7 @@
 //! shards learn of the loss, and fail their pending requests themselves.
 
 use crate::uplink::apis::Apis;
+use crate::uplink::bans::BanTable;
 use crate::uplink::drain::Drain;
 pub use crate::uplink::drain::{DRAIN_GRACE, DrainSettings};
 use crate::uplink::policies::Policies;
@@ -24,6 +25,7 @@ use base::limits::LINK_FRAME_BYTES_MAX;
 use model::config::Logins;
 use model::metrics::{Counter, Gauge};
 use model::security::SecurityChange;
+use model::security::ban::Bans;
 use model::snapshot::Delta;
 use model::uplink::{
     Decoder, Down, LINK_PROTOCOL, LINK_PROTOCOL_MIN, ReplyTo, ToControl, ToData, UPGRADE_ADVICE, Up, UplinkId,
@@ -83,6 +85,7 @@ pub enum LoginChange {
     /// Sends [`FeedDown::Confirm`] to all shards, after the messages that earlier changes caused.
     Confirm(ReplyTo),
     Limits(Logins),
+    Bans(Bans),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -114,6 +117,7 @@ pub struct Uplink {
     awaiting_reset: ShardSet,
     policies: Policies,
     apis: Apis,
+    bans: BanTable,
     /// The latest barrier of this connection that each shard has confirmed.
     confirmed: Vec<Option<u64>>,
     decoder: Decoder,
@@ -137,6 +141,7 @@ impl Uplink {
             awaiting_reset: ShardSet::EMPTY,
             policies: Policies::default(),
             apis: Apis::default(),
+            bans: BanTable::default(),
             confirmed: vec![None; shards],
             decoder: Decoder::default(),
             outbox: VecDeque::new(),
@@ -274,11 +279,15 @@ impl Uplink {
         self.forward(down);
     }
 
-    /// Applies a change of rules, users or API specifications.
+    /// Applies a change of rules, users, bans or API specifications.
     fn security(&mut self, change: SecurityChange) {
         let (change, policies) = self.policies.apply(change);
         if let Some(table) = self.apis.apply(&change) {
             self.forward(FeedDown::Apis(table));
+        }
+        if let Some(update) = self.bans.apply(&change) {
+            self.outputs.push_back(Output::Logins(LoginChange::Bans(update.bans.clone())));
+            self.forward(FeedDown::Bans(Arc::new(update)));
         }
         // It is known before a shard can ask.
         self.outputs.push_back(Output::Logins(LoginChange::Security(change)));
@@ -481,6 +490,7 @@ const _: () = assert!(
 const _: () = assert!(base::ids::SHARDS_MAX <= u8::MAX as usize, "Hello counts shards in one byte");
 
 mod apis;
+mod bans;
 mod drain;
 mod policies;
 #[cfg(test)]

@@ -1,11 +1,17 @@
-//! Arbitrary bytes as a PROXY header.
+//! Arbitrary bytes as a PROXY header, and as the address or name in a ban.
 #![no_main]
 
 use base::limits::PROXY_BYTES_MAX;
 use codec::transport::proxy;
 use libfuzzer_sys::fuzz_target;
+use model::security::ban::Subject;
 
 fuzz_target!(|bytes: &[u8]| {
+    for kind in ["user", "client_id", "address"] {
+        if let Ok(subject) = Subject::parse(kind, &String::from_utf8_lossy(bytes)) {
+            assert_eq!(Subject::parse(kind, &subject.value()), Ok(subject), "it is stored as this text");
+        }
+    }
     match proxy::parse(bytes) {
         Ok(Some((source, header_bytes))) => {
             assert!(header_bytes <= bytes.len().min(PROXY_BYTES_MAX));

@@ -448,6 +448,9 @@ impl ControlPlane {
     fn poll_security(&mut self, now: Instant) -> Option<Output> {
         let realm_seq = self.node.data_plane().filter(|_| !self.awaits_files).map(|_| self.realm_seq);
         let output = self.security.poll(now, realm_seq);
+        // A node whose clock is ahead must not end bans early for all.
+        let cluster_ms = || self.wall_ms.saturating_add_signed(self.cluster.clocks().cluster_ms.unwrap_or(0));
+        self.security.sweep_bans(now, self.cluster.node().0[15], cluster_ms);
         while let Some((order, Write { kind, key, bytes })) = self.security.take_write() {
             if kind == Kind::Realm && bytes.is_none() {
                 self.retained.delete_realm(RealmId::of(&key));

@@ -87,6 +87,8 @@ labels! {
         ApiKeys = "API keys",
         Tickets = "Tickets",
         Sessions = "Sessions",
+        Bans = "Bans",
+        Messages = "Messages",
         Coordination = "Coordination",
         Apis = "API specifications",
         Console = "Console",

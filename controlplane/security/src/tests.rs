@@ -1,5 +1,6 @@
 //! Orders on a store in memory, with and without a data plane.
 
+mod bans;
 mod missing_rules;
 mod patches;
 mod realm_settings;

@@ -82,7 +82,7 @@ impl Directory {
                 users.extend(gone.map(|name| (name, None)));
                 return self.changes(&realm, users);
             }
-            SecurityChange::Api { .. } | SecurityChange::Patch { .. } => {}
+            SecurityChange::Api { .. } | SecurityChange::Patch { .. } | SecurityChange::Bans { .. } => {}
             SecurityChange::End => {
                 let gone = self.realms.iter().filter(|(_, realm)| realm.generation != generation);
                 let gone: Vec<_> = gone.map(|(name, _)| name.clone()).collect();

@@ -3,7 +3,7 @@
 use base::ids::{RealmId, ShardId};
 use codec::transport::Credentials;
 use codec::wamp::OwnedValue;
-use identity::{AdmittedUser, ConnId};
+use identity::{AdmittedUser, ConnId, Identity};
 use model::security::{AuthCallback, Method, RealmSecurity, User};
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
@@ -92,6 +92,8 @@ pub struct Hello {
     pub client: Client,
     /// The realm's settings admit this client without a name.
     pub admits_anonymous: bool,
+    /// An authenticator may choose another realm.
+    pub may_move: bool,
 }
 
 #[derive(Clone, Default, Debug)]
@@ -202,8 +204,12 @@ pub enum Decision {
 }
 
 /// The result of a successful login.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Default, Debug)]
 pub struct Admitted {
+    /// Set if an authenticator has chosen another realm than the client.
+    pub realm: Option<String>,
+    /// Set if an anonymous session has another name or role than usual.
+    pub anonymous: Option<Identity>,
     /// `None`: an anonymous session.
     pub user: Option<AdmittedUser>,
     /// `WELCOME.Details.authextra`.
@@ -223,6 +229,8 @@ pub enum Refusal {
     NoRole,
     /// The realm admits nobody.
     Closed,
+    /// An operator has banned its user, client id or address.
+    Banned,
     /// Too many logins have failed. The client should try again later.
     Limited,
     /// Too many logins wait. The client should try again later.

@@ -4,12 +4,14 @@ use crate::config::Renewal;
 use apispec::Table;
 use auth::values::UserChanges;
 use base::ids::{Match, NodeId, RealmId};
+use model::security::ban::Bans;
 use model::security::order::Order;
 use model::security::token::KeyName;
-use model::security::{Policy, RealmLimits, RealmSecurity};
+use model::security::{Policy, RealmLimits, RealmSecurity, WampOptions};
 use model::snapshot::Delta;
 use model::uplink::{Answer, Peer, ReplyTo, RetainedTopic, RouteChange, UplinkId};
 pub use router::uplink::{FeedUp, SharedSnapshot};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,11 +29,21 @@ pub enum FeedDown {
     /// All other nodes in this node's failure domain.
     Domain(Arc<[NodeId]>),
     /// Numbered changes to the routes of other nodes.
-    Routes { first_seq: u64, changes: Arc<[RouteChange]> },
+    Routes {
+        first_seq: u64,
+        changes: Arc<[RouteChange]>,
+    },
     /// Removes all routes of `node`; this is change `seq`.
-    Unroute { seq: u64, node: NodeId },
+    Unroute {
+        seq: u64,
+        node: NodeId,
+    },
     /// This node's callee loses the registration to another node's.
-    Revoke { realm: RealmId, policy: Match, uri: Arc<str> },
+    Revoke {
+        realm: RealmId,
+        policy: Match,
+        uri: Arc<str>,
+    },
     /// Topics with their retained events.
     Retained(Arc<[RetainedTopic]>),
     /// A new uplink replaces any earlier one: report all claims again. Route changes are numbered from the
@@ -41,6 +53,7 @@ pub enum FeedDown {
     LinkLost,
     /// The permissions of a realm.
     Policy(Arc<RealmPolicy>),
+    Bans(Arc<BanUpdate>),
     /// Replaces the routes of the API gateway.
     Apis(Arc<Table>),
     /// Answer with [`FeedUp::Confirmed`]: all that came before holds.
@@ -63,9 +76,19 @@ pub enum FeedDown {
     Stopping,
     /// Accept no more clients, and end a session in each `interval`. Answer with [`FeedUp::Shed`].
     /// Callees and holders of locks stay until this comes a second time.
-    Shed { interval: Duration },
+    Shed {
+        interval: Duration,
+    },
     /// Send GOODBYE to all sessions. The shard has drained when its last connection is closed.
     Drain,
+}
+
+/// Replaces the bans of all realms.
+#[derive(Default, Debug)]
+pub struct BanUpdate {
+    pub bans: Bans,
+    /// The realms with new bans.
+    pub realms: BTreeSet<RealmId>,
 }
 
 /// The rules of a realm for all shards.
@@ -78,17 +101,20 @@ pub struct RealmPolicy {
     pub policy: Option<Policy>,
     pub limits: RealmLimits,
     pub issuer_keys: Vec<KeyName>,
+    pub wamp: WampOptions,
 }
 
 impl RealmPolicy {
     pub fn of(security: &RealmSecurity) -> Self {
         let policy = security.is_enabled.then(|| Policy::new(Arc::new(security.clone())));
         let (realm, issuer_keys) = (RealmId::of(&security.realm), KeyName::all(&security.keys));
-        Self { realm, needs_login: true, policy, limits: security.limits, issuer_keys }
+        let wamp = security.wamp.clone();
+        Self { realm, needs_login: true, policy, limits: security.limits, issuer_keys, wamp }
     }
 
     /// That of a realm without users and rules.
     pub fn none(realm: RealmId) -> Self {
-        Self { realm, needs_login: false, policy: None, limits: RealmLimits::default(), issuer_keys: vec![] }
+        let (limits, wamp) = Default::default();
+        Self { realm, needs_login: false, policy: None, limits, issuer_keys: vec![], wamp }
     }
 }

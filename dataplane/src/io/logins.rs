@@ -203,6 +203,10 @@ impl LoginThread {
                 changes.try_for_each(|users| self.put(Output::Shards(FeedDown::Users(Arc::new(users)))))
             }
             LoginChange::Confirm(barrier) => self.put(Output::Shards(FeedDown::Confirm(barrier))),
+            LoginChange::Bans(bans) => {
+                self.auth.set_bans(bans);
+                Ok(())
+            }
             LoginChange::Limits(limits) => {
                 self.auth.renew(&limits);
                 Ok(())

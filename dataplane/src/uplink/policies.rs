@@ -48,7 +48,9 @@ impl Policies {
                 self.realms.remove(realm);
                 vec![none(realm)]
             }
-            SecurityChange::Users { .. } | SecurityChange::Api { .. } => Vec::new(),
+            SecurityChange::Users { .. } | SecurityChange::Api { .. } | SecurityChange::Bans { .. } => {
+                Vec::new()
+            }
             SecurityChange::End => {
                 let gone = self.realms.iter().filter(|(_, realm)| !realm.is_named);
                 let policies = gone.map(|(name, _)| none(name)).collect();

@@ -1,5 +1,6 @@
 //! Changes of security objects, as the control plane sends them to the data plane.
 
+use super::ban::Ban;
 use super::object::{RealmSecurity, User};
 use super::rule::Rule;
 use serde::{Deserialize, Serialize};
@@ -31,6 +32,11 @@ pub enum SecurityChange {
         settings: Option<Box<RealmSecurity>>,
         /// They replace the rules of their roles and resources.
         rules: Vec<Rule>,
+    },
+    /// Protocol 9. Bans of a realm, which need not have users or rules.
+    Bans {
+        realm: String,
+        bans: Vec<Ban>,
     },
 }
 

@@ -22,6 +22,23 @@ impl Network {
         self.0.prefix_len()
     }
 
+    pub fn address(&self) -> IpAddr {
+        self.0.addr()
+    }
+
+    /// The network of this size that an address is in; none if the address has fewer bits.
+    pub fn around(address: IpAddr, bits: u8) -> Option<Self> {
+        IpNet::new(address.to_canonical(), bits).ok().map(|network| Self(network.trunc()))
+    }
+
+    /// The spelling that [`Network::around`] gives.
+    #[must_use]
+    pub fn canonical(self) -> Self {
+        let first = self.0.network();
+        let mapping_bits = if first == first.to_canonical() { 0 } else { 96 };
+        Self::around(first, self.bits().saturating_sub(mapping_bits)).unwrap_or(self)
+    }
+
     pub fn contains(&self, address: IpAddr) -> bool {
         self.0.contains(&address.to_canonical())
     }

@@ -264,7 +264,7 @@ impl Data {
     fn secure(&mut self, change: SecurityChange) {
         match change {
             SecurityChange::Begin => self.begun = Some(Rules::default()),
-            SecurityChange::Api { .. } => {}
+            SecurityChange::Api { .. } | SecurityChange::Bans { .. } => {}
             SecurityChange::End => self.rules = self.begun.take().unwrap_or_default(),
             SecurityChange::Realm(realm) => _ = self.told_rules().realms.insert(realm.realm.clone(), *realm),
             SecurityChange::Patch { realm, settings, rules } => {

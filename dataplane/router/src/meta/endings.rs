@@ -14,6 +14,7 @@ pub enum SessionFilter {
     Authrole(String),
     /// Those whose login would be refused now. Each gets its own reason.
     Refused,
+    Banned,
     /// Those that must go to a node with the tag of their realm.
     WrongNode,
 }

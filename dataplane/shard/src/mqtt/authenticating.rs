@@ -60,7 +60,7 @@ pub(super) fn log_in(
         return Err(Error::new(Reason::BAD_AUTHENTICATION_METHOD, format!("realm {name} has no users")));
     }
     check_anonymous(settings, conn.origin.is_local()).map_err(|(_, words)| refused(words))?;
-    admit(sessions, slot, Admitted { user: None, authextra: Vec::new() });
+    admit(sessions, slot, Admitted::default());
     Ok(())
 }
 
@@ -204,6 +204,7 @@ pub(super) fn refuse(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, refusal
         Refusal::Limited => (Reason::CONNECTION_RATE_EXCEEDED, words),
         Refusal::Busy | Refusal::Undecided => (Reason::SERVER_BUSY, words),
         _ if mqtt.stage == Stage::Connected => (Reason::NOT_AUTHORIZED, words),
+        Refusal::Banned => (Reason::BANNED, words),
         Refusal::Failed | Refusal::Disallowed(_) => (Reason::BAD_USER_NAME_OR_PASSWORD, words),
         Refusal::NoMethod if mqtt.auth_method.is_some() => (Reason::BAD_AUTHENTICATION_METHOD, words),
         Refusal::NoMethod if mqtt.greeting.as_ref().is_some_and(|greeting| greeting.has_password) => {

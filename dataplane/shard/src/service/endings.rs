@@ -4,9 +4,9 @@
 //! several turns. Sessions that join later are unaffected.
 
 use crate::conn::Phase;
-use crate::service::Sessions;
 use crate::service::frontends::Frontends;
 use crate::service::users::revoking;
+use crate::service::{Sessions, bans};
 use crate::session::Session;
 use crate::session::errors::Cause;
 use identity::Slot;
@@ -43,6 +43,12 @@ fn end_sessions(sessions: &mut Sessions<impl Frontends>, ending: Ending) -> Opti
     if ending.asker.is_some() && sessions.endings.len() >= ENDINGS_MAX {
         sessions.count(Counter::LimitReached);
         return Some(Part { partial: true, ..Part::default() });
+    }
+    // One pass that has not begun yet checks all bans.
+    let is_same =
+        |it: &EndingProgress| (it.after, it.ending.realm, &it.ending.whom) == (0, ending.realm, &ending.whom);
+    if ending.whom == SessionFilter::Banned && sessions.endings.iter().any(is_same) {
+        return None;
     }
     if let SessionFilter::Session(id) = ending.whom {
         if let Some(&slot) = sessions.router.cx.clients.ids().get(&id) {
@@ -100,7 +106,7 @@ fn continue_ending(sessions: &mut Sessions<impl Frontends>, progress: &mut Endin
             return true;
         };
         progress.after = id;
-        sessions.spend(LOOK_NS);
+        sessions.spend(if progress.ending.whom == SessionFilter::Banned { RECHECK_NS } else { LOOK_NS });
         if is_target(sessions, slot, progress) {
             progress.part.count += 1;
             // One id more than requested shows that there are more.
@@ -121,6 +127,10 @@ fn is_target<F: Frontends>(sessions: &Sessions<F>, slot: Slot, progress: &Ending
     let is_whom = match &ending.whom {
         SessionFilter::All | SessionFilter::Refused => true,
         SessionFilter::WrongNode => sessions.is_misplaced(slot, realm),
+        // The pass may be older than the ban, so sessions that joined since count too.
+        SessionFilter::Banned => {
+            return realm == ending.realm && bans::is_banned(sessions, slot, realm, Some(identity));
+        }
         SessionFilter::Mqtt => F::maps_topics(conn),
         SessionFilter::Session(session) => id == *session,
         SessionFilter::Authid(authid) => identity.name().is(authid),
@@ -133,6 +143,9 @@ fn end_target<F: Frontends>(sessions: &mut Sessions<F>, slot: Slot, ending: &End
     if ending.whom == SessionFilter::Refused {
         sessions.spend(RECHECK_NS);
         return revoking::recheck_login(sessions, slot);
+    }
+    if ending.whom == SessionFilter::Banned {
+        return bans::end(sessions, slot);
     }
     if ending.whom == SessionFilter::WrongNode {
         return sessions.send_away(slot, ending.realm);

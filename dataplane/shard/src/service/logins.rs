@@ -2,6 +2,7 @@
 
 use crate::conn::Phase;
 use crate::conn::table::transport_details;
+use crate::service::bans::BANNED;
 use crate::service::frontends::{End, Frontends};
 use crate::service::users::{self, revoking};
 use crate::service::{Sessions, questions};
@@ -94,7 +95,13 @@ impl<F: Frontends> Sessions<F> {
 
     fn admit_user(&mut self, slot: Slot, login: LoggingIn, admitted: Admitted) {
         let LoggingIn { mut joining, former, .. } = login;
-        let Admitted { user, authextra } = admitted;
+        let Admitted { user, authextra, realm, anonymous } = admitted;
+        match realm.map(|name| self.find_realm(&name).map(|(index, _)| index)) {
+            Some(Ok(chosen)) => joining.realm = chosen,
+            Some(Err((cause, text))) => return self.abort(slot, cause, &text),
+            None => {}
+        }
+        joining.anonymous = anonymous.map(Rc::new);
         self.count(Counter::LoginsAccepted);
         joining.user = user.map(|user| Rc::new(Identity::of_user(user)));
         joining.authextra = authextra;
@@ -121,6 +128,7 @@ impl<F: Frontends> Sessions<F> {
                 (Counter::LoginsWithoutRole, "HELLO.Details.authrole is no group of this user")
             }
             Refusal::Closed => (Counter::LoginsClosed, "the realm admits nobody"),
+            Refusal::Banned => (Counter::LoginsBanned, BANNED),
             Refusal::Limited => (Counter::LoginsLimited, "too many logins have failed"),
             Refusal::Undecided => (Counter::LoginsBusy, "the authenticator gave no answer"),
             Refusal::Busy => (Counter::LoginsBusy, "too many logins wait"),
@@ -136,7 +144,7 @@ impl<F: Frontends> Sessions<F> {
             Refusal::Failed => self.abort(slot, Cause::LoginFailed, message),
             Refusal::NoMethod => self.abort(slot, Cause::NoMethod, message),
             Refusal::NoRole => self.abort(slot, Cause::NoSuchRole, message),
-            Refusal::Closed => self.abort(slot, Cause::NotAuthorized, message),
+            Refusal::Closed | Refusal::Banned => self.abort(slot, Cause::NotAuthorized, message),
             Refusal::Limited | Refusal::Undecided | Refusal::Busy => {
                 self.router.cx.clients.refused(&self.router.cx.env, slot, &message);
                 self.hang_up(slot, LATER_CODE);
