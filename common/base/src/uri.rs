@@ -72,6 +72,17 @@ pub fn is_reserved(uri: &str) -> bool {
     uri == "wamp" || uri.starts_with("wamp.")
 }
 
+/// The beginning of every subscription and grant that counts for [`is_system`] topics.
+pub const SYSTEM: &str = "$SYS";
+
+/// True for the topics of presence and statistics, which only the router publishes to. Bridges of mosquitto
+/// report their state below `$SYS/broker/connection`.
+pub fn is_system(uri: &str) -> bool {
+    uri.strip_prefix("$SYS.broker").is_some_and(|rest| {
+        rest == "s" || rest.starts_with("s.") || rest.starts_with('.') && !rest.starts_with(".connection.")
+    })
+}
+
 /// The name of a procedure of the control plane: what follows `signalbox.` or `bondy.`.
 #[inline]
 pub fn order_name(uri: &str) -> Option<&str> {

@@ -7,6 +7,7 @@ use crate::relay::Relay;
 use crate::rights::RealmRights;
 use crate::routes::spread::Waiting;
 use crate::routes::{Routes, creation_topics};
+use crate::spans::{Spans, Traced};
 use crate::values::delivery::{Message, Receiver, Run, Short};
 use crate::values::details::Details;
 use crate::values::options::BadOption;
@@ -26,6 +27,7 @@ pub struct Context<C> {
     pub routes: Routes,
     pub relay: Relay,
     pub coordination: Coordination,
+    pub spans: Spans,
     /// Changes to publish as meta events or to report to other shards and nodes.
     pub changes: VecDeque<Change>,
     /// Slots of ended sessions that have left the tables of broker or dealer.
@@ -244,6 +246,8 @@ pub enum Change {
     GivenUp { gone: Gone, last: bool, waiting: Option<Waiting> },
     /// It is new on this shard; others may hold it. The result also acknowledges `token` for this shard.
     Begun { about: About, token: u64 },
+    /// A subscription matches statistics. `newcomer`: a subscriber that wants their current values.
+    Reading { realm: RealmIndex, subscription: u64, newcomer: Option<Slot> },
     /// The caller of a router procedure has cancelled the call.
     QueryCancelled(u64),
 }
@@ -251,6 +255,12 @@ pub enum Change {
 impl<C: Clients> Context<C> {
     pub fn tell(&mut self, slot: Slot, message: Tell<'_>) {
         self.clients.tell(&mut self.env, slot, message);
+    }
+
+    /// Whether the next such message starts a trace, unless it has a context.
+    #[inline(always)]
+    pub fn is_due(&self, traced: Traced) -> bool {
+        self.spans.is_due(&self.env, traced)
     }
 
     /// Answers a request with an error.

@@ -241,7 +241,8 @@ impl<M: Machine> Turn<M> {
         if self.now >= self.clock_update_at {
             self.clock_update_at = self.now + CLOCK_INTERVAL;
             let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-            self.machine.set_clock(self.now, unix);
+            // The turn may have begun a while ago, and the clocks of shards order connections.
+            self.machine.set_clock(Instant::now(), unix);
         }
     }
 

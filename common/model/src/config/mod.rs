@@ -37,6 +37,7 @@ mod session;
 mod settings;
 mod table;
 mod tls;
+mod tracing;
 mod units;
 mod unused;
 mod value;
@@ -62,6 +63,8 @@ pub use security::SecurityConfig;
 pub use session::{Http, Limits, Logins, Resume, SlowPolicy, SlowReceiver, Timeouts};
 pub use settings::{Change, SETTINGS_FILE, changes, read_settings, show_settings};
 pub use tls::{ClientCertificates, TlsFiles, TlsResumption, TlsVersion};
+pub use tracing::Tracing;
+pub use units::time as parse_time;
 pub use warnings::Warning;
 
 pub use crate::realm::RealmConfig;

@@ -85,6 +85,17 @@ table! {
         /// With `"0s"`, only groups that include a persistent session collect messages. The time is capped at
         /// `mqtt.session_expiry_max`.
         group_expiry: Duration = "0s", Time(ms(0), YEAR), Now;
+        /// Time between the updates of the statistics below `$SYS/broker`; `"0s"`: there are none.
+        sys_interval: Duration = "10s", Time(ms(0), HOUR), Now;
+        /// The realm whose `$SYS/broker` topics count all clients and messages of the node; `""`: none,
+        /// unless there is only one realm.
+        ///
+        /// Other realms get the version, the uptime and the number of their own clients.
+        sys_realm: String = "", REALM, Now;
+        /// A client id that connects this often within `flapping_window` is reported as flapping; 0: never.
+        flapping_connects: u16 = 15, Integer(0, 65_535), Now;
+        /// The time in which the connections of a client id are counted.
+        flapping_window: Duration = "1m", Time(ms(1_000), HOUR), Now;
         /// Where MQTT 5 clients are sent when this node shuts down, is rebalanced or lacks their realm's
         /// `node_tag`, such as `"mqtt2.example:1883"`; `""`: nowhere.
         ///

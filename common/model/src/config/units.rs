@@ -25,7 +25,7 @@ pub(super) fn size(text: &str) -> Option<u64> {
 }
 
 /// The time of `250ms`.
-pub(super) fn time(text: &str) -> Option<Duration> {
+pub fn time(text: &str) -> Option<Duration> {
     let (number, unit) = split(text)?;
     unit_of(TIME_UNITS, unit)?.checked_mul(u32::try_from(number).ok()?)
 }

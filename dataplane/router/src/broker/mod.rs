@@ -17,8 +17,10 @@ pub mod retained;
 mod routing;
 pub(crate) mod series;
 pub mod shared;
+mod spans;
 mod storing;
 pub mod subscribe;
+pub(crate) mod system;
 
 use crate::context::About;
 use crate::env::slots::Slots;
@@ -45,7 +47,9 @@ use retained::Retained;
 use shared::Shared;
 use slab::Slab;
 use std::collections::{BTreeSet, VecDeque};
+use std::num::NonZeroU64;
 use std::rc::Rc;
+use system::Watchers;
 
 #[derive(Debug)]
 pub struct Broker {
@@ -67,6 +71,7 @@ pub struct Broker {
     rechecks: TopicChecks,
     gathered: Gathered,
     shared: Shared,
+    watchers: Watchers,
     hasher: RandomState,
 }
 
@@ -94,6 +99,8 @@ struct Subscriber {
     asked: Vec<Asked>,
     /// Memory of the events that are held back until the retained ones are delivered.
     held_bytes: usize,
+    /// Set once its client counts as connected; microseconds since 1970-01-01 UTC.
+    connected_us: Option<NonZeroU64>,
     /// The session has ended but still holds subscriptions.
     has_ended: bool,
     /// No meta events are published for its unsubscriptions.
@@ -162,6 +169,7 @@ impl Broker {
             rechecks: TopicChecks::default(),
             gathered: Gathered::default(),
             shared: Shared::default(),
+            watchers: Watchers::new(),
             hasher,
         }
     }
@@ -184,6 +192,7 @@ impl Broker {
             unconfirmed: 0,
             asked: Vec::new(),
             held_bytes: 0,
+            connected_us: None,
             has_ended: false,
             silent: false,
         };

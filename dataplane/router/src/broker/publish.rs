@@ -246,7 +246,9 @@ impl Broker {
         published: &Published<'_>,
         guess: &mut u32,
     ) {
-        let Some(at) = cx.routes.any_topic(&mut cx.env, realm, published.topic, guess) else { return };
+        let Some(at) = cx.routes.any_topic(&mut cx.env, realm, published.topic, guess) else {
+            return self.receive_presence(cx, (sender, realm), published);
+        };
         self.deliver(cx, at, published, Slot::NONE);
         Remote::onward(sender, realm, cx.routes.cache.at(at)).forward(cx, Slot::NONE, published, false);
     }
@@ -407,6 +409,10 @@ pub(super) struct Remote {
 }
 
 impl Remote {
+    pub fn new(realm: RealmIndex, shards: ShardSet, nodes: NodeSet) -> Self {
+        Self { realm, shards, nodes, subscription: 0 }
+    }
+
     #[inline(always)]
     pub fn of(realm: RealmIndex, resolved: &Resolved) -> Self {
         Self {

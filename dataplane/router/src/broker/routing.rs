@@ -34,7 +34,8 @@ impl Broker {
         let own = entry.map_or(TopicRoute::Subscription(topic.policy, &topic.uri), TopicRoute::Member);
         let keys = topic.keys.announced().map(|key| TopicRoute::NodeKey(topic.id, key));
         let (realm, kind) = (routes.realms[topic.realm].id, RouteKind::Topic);
-        let all = [own].into_iter().chain(keys).map(TopicRoute::encode);
+        let presence = topic.watches_presence().then_some(TopicRoute::Presence);
+        let all = [own].into_iter().chain(keys).chain(presence).map(TopicRoute::encode);
         all.map(|(policy, uri)| Claim::Routed { realm, kind, policy, uri }).collect()
     }
 }

@@ -73,6 +73,9 @@ pub(crate) fn config(shards: usize) -> RouterConfig {
         slow_receiver,
         login_timeout: Duration::from_secs(10),
         group_expiry: Duration::ZERO,
+        sys_interval: Duration::ZERO,
+        sys_realm: String::new(),
+        spans: Default::default(),
         memory_max: 1 << 20,
         seed: 1,
     }
@@ -110,6 +113,7 @@ const fn payload(text: &str) -> Payload<'_> {
 fn events_reach_subscribers_of_another_front_end() {
     let (mut cx, mut broker, _, realm) = shard();
     let wanted = Subscribe {
+        may_be_filter: false,
         realm,
         policy: Match::Exact,
         uri: "a.b",

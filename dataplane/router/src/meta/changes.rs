@@ -73,6 +73,9 @@ impl Meta {
                 Change::Begun { about, token } => {
                     self.query_holders(router, PendingChange::Beginning { about, token })
                 }
+                Change::Reading { realm, subscription, newcomer } => {
+                    self.add_reader(router, (realm, subscription), newcomer);
+                }
                 Change::QueryCancelled(token) => self.cancel_query(token),
             }
         }

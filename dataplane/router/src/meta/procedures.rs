@@ -250,8 +250,8 @@ pub(super) fn result(query: &Query, realm: RealmId, part: &Part) -> Result<Optio
         ]),
         Op::CountPeers => part.count.into(),
         Op::RemovePeer if part.ids[0].is_empty() => return no_session(),
-        // Queries for events are answered elsewhere.
-        Op::RemovePeer | Op::FindEvents | Op::GetEvents => return Ok(None),
+        // Queries for events and statistics are answered elsewhere.
+        Op::RemovePeer | Op::FindEvents | Op::GetEvents | Op::Statistics => return Ok(None),
     }))
 }
 

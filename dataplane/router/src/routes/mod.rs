@@ -22,8 +22,8 @@ use crate::env::ShardEnv;
 use crate::env::nodes::NodeSet;
 use crate::routes::changes::Changes;
 use crate::values::RealmIndex;
-use base::ids::{Match, RealmId, RouteKind, ShardId, route_id};
-use base::uri::{UriRule, is_reserved, is_valid};
+use base::ids::{Match, RealmId, RouteKind, ShardId, ShardSet, route_id};
+use base::uri::{UriRule, is_reserved, is_system, is_valid};
 use cache::Cache;
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
@@ -32,7 +32,7 @@ use model::metrics::Counter;
 use persistent::Interests;
 use provisional::Sweeper;
 use realm::Realm;
-use released::TopicRoute;
+use released::{PRESENCE, TopicRoute};
 use resolve::{
     Callee, Folded, Resolved, Sharer, elsewhere, for_each_remote, resolve_procedure, resolve_topic,
 };
@@ -213,6 +213,12 @@ impl Routes {
         elsewhere(&self.realms[realm], &self.folded, (RouteKind::Topic, policy, &uri)).nodes
     }
 
+    /// The other shards and live nodes with subscribers to presence events.
+    pub(crate) fn presence_watchers(&self, realm: RealmIndex) -> (ShardSet, NodeSet) {
+        let found = elsewhere(&self.realms[realm], &self.folded, (RouteKind::Topic, Match::Exact, PRESENCE));
+        (found.shards.without(self.me), found.nodes)
+    }
+
     /// The other live nodes with exactly this registration.
     pub(crate) fn holders(&self, realm: RealmIndex, policy: Match, uri: &str) -> NodeSet {
         elsewhere(&self.realms[realm], &self.folded, (RouteKind::Procedure, policy, uri)).nodes
@@ -310,7 +316,7 @@ impl Routes {
         resolve: fn(&Realm, &Folded, ShardId, &str) -> Resolved,
     ) -> Option<usize> {
         // Only the router publishes to its own topics.
-        if kind == RouteKind::Topic && (is_reserved(uri) || TOPICS.contains(&uri))
+        if kind == RouteKind::Topic && (is_reserved(uri) || is_system(uri) || TOPICS.contains(&uri))
             || !is_valid(uri, self.uri_rule(realm))
         {
             return None;

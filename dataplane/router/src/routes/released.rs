@@ -7,6 +7,7 @@
 //! #share GROUP MEMBER CLIENT BUSY POLICY PATTERN      a member of a shared subscription
 //! #group NAME                                         a shard with members of a group of sessions
 //! #nkey.SUBSCRIPTION.1..1.1.. ...                     a node key, with a component for each bit
+//! #presence                                           a shard with subscribers to presence events
 //! ```
 //! In a relay frame, a member's address precedes the packed options. Only nodes with members get one.
 //! ```text
@@ -24,6 +25,8 @@ use model::relay::Frame;
 
 /// The start of every member's route. No subscription matches it.
 pub(crate) const MEMBER_HEAD: &str = "#share ";
+/// The route to presence events. On their way, it also stands before their topics.
+pub(crate) const PRESENCE: &str = "#presence";
 /// Leaves room for the other parts of a member's route.
 pub(crate) const PATTERN_BYTES_MAX: usize = URI_BYTES_MAX - 74;
 /// No packed options begin with these flags.
@@ -38,6 +41,7 @@ pub(crate) enum TopicRoute<'a> {
     Group(&'a str),
     /// A subscription id and a node key. With all bits of the key set, the URI matches every key's pattern.
     NodeKey(u64, u64),
+    Presence,
 }
 
 impl<'a> TopicRoute<'a> {
@@ -50,6 +54,7 @@ impl<'a> TopicRoute<'a> {
                 (Match::Exact, format!("{MEMBER_HEAD}{group:x} {id:x} {client} {busy} {policy} {pattern}"))
             }
             Self::Group(name) => (Match::Exact, format!("#group {name}")),
+            Self::Presence => (Match::Exact, PRESENCE.to_owned()),
             Self::NodeKey(subscription, key) => {
                 let bits: String =
                     (0..KEY_BITS).map(|bit| if key >> bit & 1 == 1 { ".1" } else { "." }).collect();

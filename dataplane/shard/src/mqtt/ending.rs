@@ -4,9 +4,9 @@ use crate::conn::conns::Conns;
 use crate::conn::mqtt::{Stage, log, outbox};
 use crate::mqtt::persistent::attach;
 use crate::mqtt::{WithMqtt, authenticating, client_of, connect, outranked, takeover, wills};
-use crate::service::Sessions;
 use crate::service::frontends::End;
 use crate::service::joining::SHUTTING_DOWN;
+use crate::service::{Sessions, presence};
 use crate::session::errors::Cause;
 use codec::mqtt::{Connack, Error, Notice, Packet, Reason};
 use identity::Slot;
@@ -63,6 +63,7 @@ fn queue_farewell(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, notice: No
         Stage::Connected => log::end(&mut cx.clients, &cx.env, slot, notice.reason, cause),
         Stage::Ended => {}
     }
+    presence::note_reason(sessions, slot, presence_reason(notice.reason));
     sessions.end_session(slot);
     let packet = match stage {
         Stage::Login | Stage::Claim | Stage::Attach => match refusal(notice, version.is_v5()) {
@@ -98,6 +99,7 @@ pub(super) fn handle_disconnect(
     if notice.reason == Reason::SUCCESS {
         mqtt.will = None;
     }
+    presence::note_reason(sessions, slot, presence::Reason::Normal);
     sessions.hang_up(slot, 1000);
     Ok(())
 }
@@ -128,6 +130,7 @@ pub(crate) fn leave_session(sessions: &mut Sessions<impl WithMqtt>, slot: Slot) 
 
 /// Ends a connection for a reason of the session service.
 pub(crate) fn end(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, end: End<'_>) {
+    presence::note_reason(sessions, slot, presence::Reason::of(end));
     match end {
         End::Abort { cause, message, logged } => {
             let notice = notice_of(sessions, cause, message);
@@ -172,6 +175,20 @@ const fn reason_of(cause: Cause<'_>) -> Reason {
         Cause::ShuttingDown => Reason::SERVER_SHUTTING_DOWN,
         Cause::WrongNode => Reason::USE_ANOTHER_SERVER,
         _ => Reason::ADMINISTRATIVE_ACTION,
+    }
+}
+
+const fn presence_reason(reason: Reason) -> presence::Reason {
+    match reason {
+        Reason::SESSION_TAKEN_OVER => presence::Reason::TakenOver,
+        Reason::KEEP_ALIVE_TIMEOUT => presence::Reason::Silent,
+        Reason::ADMINISTRATIVE_ACTION => presence::Reason::Kicked,
+        Reason::NOT_AUTHORIZED | Reason::BANNED => presence::Reason::NotAuthorized,
+        Reason::QUOTA_EXCEEDED | Reason::CONNECTION_RATE_EXCEEDED => presence::Reason::OverQuota,
+        Reason::SERVER_SHUTTING_DOWN => presence::Reason::Shutdown,
+        Reason::USE_ANOTHER_SERVER => presence::Reason::Redirected,
+        Reason::SERVER_BUSY | Reason::SERVER_UNAVAILABLE => presence::Reason::Unavailable,
+        _ => presence::Reason::Violation,
     }
 }
 

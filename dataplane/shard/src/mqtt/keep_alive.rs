@@ -8,7 +8,7 @@ use crate::conn::vitals::{self, EXAMINE_NS, Vitals};
 use crate::mqtt::persistent::guards;
 use crate::mqtt::{WithMqtt, ending, outranked, takeover};
 use crate::output::Output;
-use crate::service::Sessions;
+use crate::service::{Sessions, presence};
 use codec::mqtt::Reason;
 use identity::{ConnId, Slot};
 use model::metrics::Counter;
@@ -48,6 +48,7 @@ pub(crate) fn examined(sessions: &mut Sessions<impl WithMqtt>, id: ConnId, vital
     } else if vitals::is_dead(&mut cx.clients, &mut cx.env, id, vitals) {
         let cause = "it neither answers nor takes data (timeouts.ping_timeout)";
         log::end(&mut cx.clients, &cx.env, id.slot, Reason::KEEP_ALIVE_TIMEOUT, cause);
+        presence::note_reason(sessions, id.slot, presence::Reason::Silent);
         sessions.forget(id.slot);
     }
 }

@@ -4,7 +4,7 @@
 use crate::conn::Phase;
 use crate::service::frontends::{End, Frontends};
 use crate::service::procedures::testaments;
-use crate::service::{Sessions, authorizer, questions, users};
+use crate::service::{Sessions, authorizer, presence, questions, users};
 use crate::session::errors::Cause;
 use codec::transport::FrameError;
 use identity::Slot;
@@ -120,8 +120,12 @@ impl<F: Frontends> Sessions<F> {
         }
         let cx = &mut self.router.cx;
         self.pushback.clear_congestion(cx, slot);
+        let connected_us = self.router.broker.connected_us(slot);
         self.router.dealer.leave(cx, slot, session.silent);
         self.router.broker.leave(cx, slot, session.silent);
+        if let Some(order) = connected_us {
+            presence::disconnected(self, slot, &session, order);
+        }
         F::ended(self, Owner { shard: self.router.cx.env.me, slot, session: session.id });
         if !self.is_leaving(slot) {
             self.conn(slot).forget_losses();

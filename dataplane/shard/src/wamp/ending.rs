@@ -5,6 +5,7 @@ use crate::conn::conns::Conns;
 use crate::service::Sessions;
 use crate::service::endings::GOODBYE_TIME;
 use crate::service::frontends::{End, Frontends};
+use crate::service::presence::{self, Reason};
 use crate::session::errors::Cause;
 use base::uri::wamp;
 use codec::wamp::encode::{self, Field};
@@ -16,6 +17,7 @@ use router::context::Context;
 const GOING_AWAY: u16 = 1_001;
 
 pub(crate) fn end(sessions: &mut Sessions<impl Frontends>, slot: Slot, end: End<'_>) {
+    presence::note_reason(sessions, slot, Reason::of(end));
     match end {
         End::Abort { cause, message, logged } => {
             sessions.router.cx.clients.refused(&sessions.router.cx.env, slot, &logged);

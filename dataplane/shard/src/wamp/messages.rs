@@ -4,6 +4,7 @@ use crate::conn::{Conn, Phase};
 use crate::service::Sessions;
 use crate::service::frontends::Frontends;
 use crate::service::held::Fate;
+use crate::service::presence::{self, Reason};
 use crate::session::request::{Request, Verb};
 use crate::wamp::{authenticating, bursts, ending, login, metered, refused, requests, sequence};
 use base::uri::wamp;
@@ -165,6 +166,7 @@ fn rare_request(
             })?
         }
         Message::Goodbye { .. } => {
+            presence::note_reason(sessions, slot, Reason::Normal);
             sessions.end_session(slot);
             ending::push_goodbye(&mut sessions.router.cx, slot, wamp::GOODBYE_AND_OUT, "");
             login::await_reuse(sessions, slot);

@@ -18,15 +18,15 @@ pub(crate) mod websocket;
 pub(crate) mod will;
 pub(crate) mod window;
 
-use crate::conn::Phase;
 use crate::conn::conns::Conns;
 use crate::conn::mqtt::flow::Flow;
 use crate::conn::mqtt::will::Will;
+use crate::conn::{Conn, Phase};
 use auth::values::Challenge;
 use base::limits::LOGIN_MESSAGE_BYTES_MAX;
 use codec::mqtt::{Packet, Properties, Version};
 use codec::transport::{Framer, Framing, Role};
-use codec::wamp::Serializer;
+use codec::wamp::{OwnedValue, Serializer};
 use identity::Slot;
 use model::metrics::Counter;
 use router::env::ShardEnv;
@@ -106,6 +106,8 @@ pub(crate) struct Greeting {
     pub challenge: Option<Box<Challenge>>,
     /// The token of the round in which its client id is announced; otherwise 0.
     pub round: u64,
+    /// The time in its claim, in microseconds since 1970-01-01 UTC.
+    pub connected_us: u64,
     /// It has outbid a connection whose clock was ahead.
     pub has_outbid: bool,
     pub has_password: bool,
@@ -123,11 +125,42 @@ impl AuthMethod {
 }
 
 impl MqttConn {
+    /// The topic for which the client was given an alias.
+    pub fn aliased_topic(&self, alias: u16) -> Option<&str> {
+        self.flow.busy.as_ref()?.aliases.topic_given(alias)
+    }
+
     /// Memory held for input that has not been handled, and for the will of a stranger.
     pub fn buffered_bytes(&self) -> usize {
         let will = if self.stage == Stage::Login { self.will.as_deref().map_or(0, Will::bytes) } else { 0 };
         let Some(input) = &self.input else { return will };
         will + input.bytes.capacity() + input.framer.as_ref().map_or(0, Framer::buffered_bytes)
+    }
+}
+
+impl Conn {
+    /// Only MQTT clients have one.
+    pub fn client_id(&self) -> Option<&str> {
+        self.mqtt.as_ref().map(|mqtt| &*mqtt.client_id)
+    }
+
+    /// As CONNECT names them.
+    pub fn protocol_and_version(&self) -> (&'static str, u8) {
+        match self.mqtt.as_ref().map(|mqtt| mqtt.version) {
+            Some(Version::V31) => ("MQIsdp", 3),
+            Some(version) => ("MQTT", version as u8),
+            None => ("WAMP", 2),
+        }
+    }
+
+    /// What a presence event tells about MQTT clients only.
+    pub fn connect_options(&self) -> Option<[(&'static str, OwnedValue); 3]> {
+        let mqtt = self.mqtt.as_ref()?;
+        Some([
+            ("keepalive", mqtt.keep_alive_s.into()),
+            ("clean_start", mqtt.clean_start.into()),
+            ("expiry_interval", mqtt.session_expiry_s.into()),
+        ])
     }
 }
 
