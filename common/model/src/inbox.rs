@@ -262,8 +262,32 @@ pub fn client_key(realm: RealmId, client: &str) -> u64 {
 }
 
 /// Topic, properties and payload as a shard encoded them. The inbox never reads them.
+///
+/// ```text
+/// version u8 │ serializer u8 │ publication u64 │ URI │ extra │ args │ kwargs      part = length u32 │ bytes
+/// ```
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Body(pub Arc<[u8]>);
+
+impl Body {
+    /// Bodies lie on disks, so a change of their form needs a new one.
+    pub const VERSION: u8 = 1;
+
+    /// The serializer, the publication id, and the parts as far as they are whole. `None`: it is malformed or
+    /// of a later version.
+    #[inline(always)]
+    pub fn read(&self) -> Option<(codec::wamp::Serializer, u64, impl Iterator<Item = &[u8]>)> {
+        let (&[Self::VERSION, from], rest) = self.0.split_first_chunk::<2>()? else { return None };
+        let (publication, mut rest) = rest.split_first_chunk()?;
+        let parts = std::iter::from_fn(move || {
+            let (length, after) = rest.split_first_chunk()?;
+            let (part, after) = after.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+            rest = after;
+            Some(part)
+        });
+        Some((*codec::wamp::Serializer::ALL.get(usize::from(from))?, u64::from_le_bytes(*publication), parts))
+    }
+}
 
 impl Serialize for Body {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

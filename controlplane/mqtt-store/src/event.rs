@@ -1,7 +1,7 @@
 //! Messages between a gateway and the leader of a partition that are not logged.
 
 use crate::command::{Envelope, Line, Sender};
-use crate::values::Listed;
+use crate::values::{Listed, QueuePage};
 use base::ids::{NodeId, RealmId};
 use model::inbox::{Body, Interest, Opened, Reason};
 use partitions::PartitionId;
@@ -83,6 +83,8 @@ pub enum Event<'a> {
     Drained(u64),
     /// A move has gone on without this node. So the stubs here need the deposits that its shards repeat.
     Unflushed,
+    /// Answers [`Tell::Peek`].
+    Peeked(u64, QueuePage),
 }
 
 /// From a gateway.
@@ -116,6 +118,15 @@ pub enum Tell {
         source: PartitionId,
         heirs: Vec<PartitionId>,
     },
+    Peek(u64, Peek),
+}
+
+/// Asks for the messages of the session with this key, but for the first `skip`.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Peek {
+    pub key: u64,
+    pub skip: usize,
+    pub limit: usize,
 }
 
 /// Something that a partition has, and that all gateways must know of. Its changes count as those of the

@@ -18,4 +18,4 @@ mod values;
 
 pub use gateway::{Answer, Gateway, Presence};
 pub use state::Partition;
-pub use values::{Counters, Listed, Queue, Settings, Status, WhenFull, ms};
+pub use values::{Counters, Listed, Queue, QueuePage, Queued, Settings, Status, WhenFull, ms};

@@ -2,6 +2,7 @@
 
 use base::ids::{NodeId, RealmId};
 pub use model::config::WhenFull;
+use model::inbox::Body;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -74,6 +75,26 @@ pub struct Queue {
     pub unacknowledged: usize,
     pub dropped: u64,
     pub expires_ms: Option<u64>,
+}
+
+/// A message that waits for a session, as operators see it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Queued {
+    /// It has a packet id, and waits for its acknowledgement.
+    pub is_sent: bool,
+    pub qos: u8,
+    pub expires_ms: u64,
+    /// The length of the whole body.
+    pub bytes: u32,
+    /// Only the beginning of a long one; empty if it cannot be read.
+    pub body: Body,
+}
+
+/// Consecutive messages of a session.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct QueuePage {
+    pub messages: Vec<Queued>,
+    pub has_more: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Debug)]

@@ -170,6 +170,7 @@ impl Gateway {
                 );
             }
             Event::Sessions(ticket, sessions) => self.task_answered(place, ticket, sessions),
+            Event::Peeked(ticket, page) => self.peek_answered(place, ticket, page),
             Event::Removed(ticket) => self.task_answered(place, ticket, Vec::new()),
             Event::Trimmed => self.attachments[place].is_trimming = false,
             Event::Imported(may_forward) => {

@@ -1,12 +1,12 @@
 //! Questions and orders of operators.
 
 use crate::command::Command;
-use crate::event::{Query, Tell};
+use crate::event::{Peek, Query, Tell};
 use crate::gateway::Gateway;
 use crate::gateway::attachments::Stage;
 use crate::gateway::lines::Kind;
 use crate::gateway::routes::Place;
-use crate::values::{Listed, Status};
+use crate::values::{Listed, QueuePage, Status};
 use base::ids::RealmId;
 use model::inbox::client_key;
 use partitions::Health;
@@ -18,6 +18,7 @@ pub struct Operators {
     tasks: BTreeMap<u64, Task>,
     ticket_last: u64,
     answers: VecDeque<(u64, Answer)>,
+    pages: VecDeque<(u64, Option<QueuePage>)>,
 }
 
 struct Task {
@@ -30,6 +31,8 @@ struct Task {
 
 enum Order {
     List(Query),
+    /// With the longest answer so far: a session that is moving is in two partitions.
+    Peek(Peek, QueuePage),
     Remove(u64),
     Purge(Vec<(RealmId, Option<String>)>),
 }
@@ -49,6 +52,22 @@ impl Gateway {
     pub fn list(&mut self, realm: RealmId, (from, prefix): (&str, &str), limit: usize) -> u64 {
         let query = Query { realm, from: from.to_owned(), prefix: prefix.to_owned(), limit };
         self.begin(Order::List(query), self.attachments.places().collect(), Some(LIST_WAIT))
+    }
+
+    /// Asks for the messages of a session, but for the first `skip`. Returns the ticket of the
+    /// [page](Self::poll_page).
+    pub fn peek(&mut self, realm: RealmId, client: &str, skip: usize, limit: usize) -> u64 {
+        let key = client_key(realm, client);
+        self.begin(
+            Order::Peek(Peek { key, skip, limit }, QueuePage::default()),
+            self.routes.places_of(key).chain(self.home(realm, key)).collect(),
+            Some(LIST_WAIT),
+        )
+    }
+
+    /// Without a page, the session's partition does not answer.
+    pub fn poll_page(&mut self) -> Option<(u64, Option<QueuePage>)> {
+        self.operators.pages.pop_front()
     }
 
     /// Ends a session without its will.
@@ -102,11 +121,24 @@ impl Gateway {
                     self.tell(place, &Tell::Sessions(ticket, query.clone()));
                     continue;
                 }
+                Order::Peek(peek, _) => {
+                    self.tell(place, &Tell::Peek(ticket, *peek));
+                    continue;
+                }
                 Order::Remove(key) => Command::Remove { key: *key, ticket },
                 Order::Purge(owners) => Command::Purge { ticket, owners: owners.clone() },
             };
             self.attachments.send(&mut self.partitions, place, |_| command);
         }
+    }
+
+    pub(super) fn peek_answered(&mut self, place: Place, ticket: u64, page: QueuePage) {
+        if let Some(Task { order: Order::Peek(_, longest), .. }) = self.operators.tasks.get_mut(&ticket)
+            && page.messages.len() > longest.messages.len()
+        {
+            *longest = page;
+        }
+        self.task_answered(place, ticket, Vec::new());
     }
 
     pub(super) fn task_answered(&mut self, place: Place, ticket: u64, mut sessions: Vec<Listed>) {
@@ -137,9 +169,16 @@ impl Gateway {
         let over: Vec<_> =
             self.operators.tasks.iter().filter(|(_, task)| is_over(task)).map(|(it, _)| *it).collect();
         for ticket in over {
-            let task = self.operators.tasks.remove(&ticket).filter(|task| task.until.is_some());
-            let answer = task.map(|task| (ticket, self.finish(task)));
-            self.operators.answers.extend(answer);
+            match self.operators.tasks.remove(&ticket).filter(|task| task.until.is_some()) {
+                Some(Task { order: Order::Peek(_, page), awaited, .. }) => {
+                    self.operators.pages.push_back((ticket, awaited.is_empty().then_some(page)));
+                }
+                Some(task) => {
+                    let answer = self.finish(task);
+                    self.operators.answers.push_back((ticket, answer));
+                }
+                None => {}
+            }
         }
     }
 

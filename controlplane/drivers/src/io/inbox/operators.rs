@@ -4,7 +4,7 @@ use crate::io::inbox::handle::{InboxHandle, WAIT_MAX};
 use crate::io::inbox::task::Task;
 use base::ids::RealmId;
 use model::process::chain;
-use mqtt_store::{Answer, Listed, Partition};
+use mqtt_store::{Answer, Listed, Partition, QueuePage};
 use partitions::Partitions;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -72,6 +72,18 @@ impl InboxHandle {
                 sessions.into_iter().zip(queues).for_each(|(session, queue)| session.queue = queue);
             }
         }
+    }
+
+    /// The messages of a session, but for the first `skip`. None: its partition does not answer, or does not
+    /// have it yet.
+    pub async fn peek(&self, realm: RealmId, client: String, skip: usize, limit: usize) -> Option<QueuePage> {
+        let (reader, page) = oneshot::channel();
+        self.tell(move |task| {
+            if task.migration.legacy().is_none() {
+                task.readers.insert(task.gateway.peek(realm, &client, skip, limit), reader);
+            }
+        });
+        page.await.ok()?
     }
 
     /// Deletes a session and waits until it is gone. False: its partition does not answer.

@@ -11,7 +11,7 @@ use base::ids::ShardId;
 use local::clock::wall_us;
 use model::config::{Config, Discovery};
 use model::inbox::PARTITIONS_UPLINK;
-use mqtt_store::{Answer, Gateway, Presence, Settings};
+use mqtt_store::{Answer, Gateway, Presence, QueuePage, Settings};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
@@ -32,6 +32,7 @@ pub struct Task {
     review_at: Option<Instant>,
     /// Operators that wait for the gateway, by its tickets.
     pub askers: BTreeMap<u64, oneshot::Sender<Answer>>,
+    pub readers: BTreeMap<u64, oneshot::Sender<Option<QueuePage>>>,
 }
 
 impl Task {
@@ -43,7 +44,7 @@ impl Task {
         owner_wait: Duration,
     ) -> Self {
         gateway.set_uplink(false);
-        let (presence, is_presence_known, review_at, askers) = Default::default();
+        let (presence, is_presence_known, review_at, askers, readers) = Default::default();
         Self {
             gateway,
             migration,
@@ -55,6 +56,7 @@ impl Task {
             owner_wait,
             review_at,
             askers,
+            readers,
         }
     }
 
@@ -131,6 +133,9 @@ impl Task {
         self.gateway.partitions().poll_flush().into_iter().for_each(|flush| self.disk.begin(flush));
         while let Some((ticket, answer)) = self.gateway.poll_answer() {
             self.askers.remove(&ticket).map(|asker| asker.send(answer));
+        }
+        while let Some((ticket, page)) = self.gateway.poll_page() {
+            self.readers.remove(&ticket).map(|reader| reader.send(page));
         }
         let (gateway, links) = (&mut self.gateway, self.nodes.cluster.as_ref().map(|cluster| &cluster.links));
         if let Some(legacy) = self.migration.legacy() {

@@ -6,6 +6,7 @@ mod deliveries;
 mod forwarding;
 mod hands;
 mod pages;
+mod peeks;
 mod returns;
 mod transit;
 mod watchers;
@@ -13,7 +14,7 @@ mod watchers;
 pub use transit::TRANSIT_WAIT_MAX;
 
 use crate::command::{Command, Limits, Upkeep};
-use crate::event::{Event, Probe, Tell};
+use crate::event::{Event, Peek, Probe, Tell};
 use crate::state::Partition;
 use crate::state::effects::Output;
 use base::ids::NodeId;
@@ -53,6 +54,8 @@ pub struct Leading {
     /// By the gateway that reaches them: data planes whose control planes are down.
     orphans: BTreeMap<NodeId, Vec<(NodeId, u64)>>,
     probes: VecDeque<(NodeId, Probe)>,
+    /// With their tickets.
+    peeks: VecDeque<(NodeId, u64, Peek)>,
     /// Known from the last turn.
     node: NodeId,
     tick_at: Option<Instant>,
@@ -155,6 +158,7 @@ impl Partition {
             Tell::Drain { ticket, source, heirs } => self.begin_drain((node, ticket), source, heirs),
             Tell::Returned(keys) => self.note_returned(node, &keys),
             Tell::Probe(probe) => self.leading.probes.push_back((node, probe)),
+            Tell::Peek(ticket, peek) => self.leading.peeks.push_back((node, ticket, peek)),
             Tell::Sessions(ticket, query) => {
                 let sessions = self.list(self.leading.node, &query);
                 self.core.effects.emit(node, &Event::Sessions(ticket, sessions));
@@ -182,6 +186,7 @@ impl Partition {
             self.hand_out(&mut turn);
         }
         self.tend_pages(&mut turn);
+        self.answer_peek(&mut turn);
         for (&node, output) in &mut self.core.effects.outputs {
             Some(output.take())
                 .filter(|events| !events.is_empty())

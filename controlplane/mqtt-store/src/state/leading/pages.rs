@@ -50,14 +50,18 @@ fn unpack(key: u64, page: &Item, turn: &mut Turn<'_, '_>) -> bool {
     if !turn.can_propose() || turn.leader.read(page.span, &mut bytes) == Read::Waiting {
         return false;
     }
-    let mut payloads = &bytes[..];
-    let heads: Vec<(Options, u32, u32)> = decode(&mut payloads).unwrap_or_default();
+    let (heads, payloads) = split_page(&bytes);
     let mut end = (bytes.len() - payloads.len()) as u32;
     let items = heads.into_iter().map(|(options, bytes, checksum)| {
         end += bytes;
         (options, Payload::part(end - bytes, bytes, checksum))
     });
     turn.propose(|_| Upkeep::Unpack { key, page: page.span, items: items.collect() })
+}
+
+/// The options, length and checksum of each message of a page, and all their payloads.
+pub(super) fn split_page(mut page: &[u8]) -> (Vec<(Options, u32, u32)>, &[u8]) {
+    (decode(&mut page).unwrap_or_default(), page)
 }
 
 const PAGE_MESSAGES_MAX: usize = 256;
