@@ -9,6 +9,7 @@
 //! the sum over all events; `levels` counts exactly the topics; a packed topic has at most
 //! [`PACKED_BYTES_MAX`].
 
+pub(crate) mod listing;
 mod updates;
 
 use crate::broker::kept::{Kept, PACK_BYTES, Recipient, digest, pack, ttl_ms};
@@ -318,11 +319,25 @@ impl Retained {
     /// `who` may get, if the topic matches.
     pub fn matching<'a>(
         &'a self,
-        (realm, policy, uri): (RealmIndex, Match, &'a str),
+        pattern: (RealmIndex, Match, &'a str),
         after: Option<&str>,
         who: &'a Recipient<'a>,
         now: Instant,
     ) -> impl Iterator<Item = (&'a str, Option<&'a Kept>)> {
+        self.candidates(pattern, after).map(move |(topic, held)| {
+            (
+                topic,
+                held.and_then(|held| held.events.iter().rfind(|kept| kept.is_live(now) && kept.admits(who))),
+            )
+        })
+    }
+
+    /// The topics after `after` that a search must check. Those that match come with their events.
+    fn candidates<'a>(
+        &'a self,
+        (realm, policy, uri): (RealmIndex, Match, &'a str),
+        after: Option<&str>,
+    ) -> impl Iterator<Item = (&'a str, Option<&'a Topic>)> + use<'a> {
         // The common prefix of all matching topics.
         let literal = literal_head(policy, uri);
         let first = match after {
@@ -337,10 +352,7 @@ impl Retained {
                 return None;
             }
             if policy != Match::Wildcard || matches(uri, policy, topic) {
-                return Some((
-                    &**topic,
-                    held.events.iter().rfind(|kept| kept.is_live(now) && kept.admits(who)),
-                ));
+                return Some((&**topic, Some(held)));
             }
             misses += 1;
             if misses % MISSES_MAX == 0
