@@ -36,7 +36,7 @@ pub async fn delete(
     inbox.delete(realm, client).await.then_some(()).ok_or_else(silent)
 }
 
-fn silent() -> Reply {
+pub fn silent() -> Reply {
     Refusal::unavailable("a partition of the sessions does not answer; see `signalbox partition list`").into()
 }
 
@@ -61,7 +61,12 @@ pub async fn list(
     Ok(sessions.iter().map(show).collect())
 }
 
-async fn find(handle: &Handle, inbox: &InboxHandle, realm: &str, it: StoredSession) -> Result<Listed, Reply> {
+pub async fn find(
+    handle: &Handle,
+    inbox: &InboxHandle,
+    realm: &str,
+    it: StoredSession,
+) -> Result<Listed, Reply> {
     let user = &UserFilter::new(handle, realm, it.user).await;
     let (client_id, user) = (it.client_id.as_str(), user.as_ref());
     let (realm, prefix) = (RealmId::of(realm), format!("{client_id}\0"));

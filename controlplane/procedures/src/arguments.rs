@@ -91,8 +91,12 @@ impl<K: Kind> Field for K {
 
 macro_rules! parameter {
     ($name:ident $($mark:ident)* $(, $field:ident: $value:expr)*) => {
-        $crate::declaration::Parameter { name: stringify!($name), $($field: $value,)* ..Default::default() }
-            $(.$mark())*
+        $crate::declaration::Parameter {
+            name: stringify!($name).trim_start_matches("r#"),
+            $($field: $value,)*
+            ..Default::default()
+        }
+        $(.$mark())*
     };
 }
 
