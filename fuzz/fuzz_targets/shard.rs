@@ -7,12 +7,12 @@
 use arbitrary::{Arbitrary, Unstructured};
 use codec::transport::{FrameKind, Framing, rawsocket, upgrade, write_client_frame};
 use codec::wamp::{OwnedValue, Serializer};
-use shard::feed::FeedDown;
-use shard::ShardConfig;
 use libfuzzer_sys::fuzz_target;
 use model::config::SlowPolicy;
 use model::metrics::Gauge;
 use rig::Rig;
+use shard::ShardConfig;
+use shard::feed::FeedDown;
 use std::time::Duration;
 
 const ACTIONS_MAX: usize = 200;
@@ -30,12 +30,17 @@ struct Run {
     small: bool,
 }
 
+/// Each parameter is a known name and any value.
+type Query = Vec<(u8, Option<String>)>;
+
 #[derive(Arbitrary, Debug)]
 enum Action {
     /// Opens a connection with a transport handshake and usually HELLO.
     Connect { shard: u8, websocket: bool, serializer: u8, hello: u8 },
     /// Resumes or takes over a session with the token of another connection.
     Resume { shard: u8, websocket: bool, link: u8 },
+    /// Opens a connection with a request to the gateway.
+    Gateway { shard: u8, path: u8, name: Result<u8, String>, query: Query, body: Vec<u8> },
     /// Sends a message.
     Send { link: u8, message: Request },
     /// Sends several messages at once.
@@ -355,6 +360,22 @@ impl World {
             Action::Resume { shard, websocket, link } => {
                 let from = self.link(*link)?;
                 self.resume(usize::from(*shard) % shards, *websocket, from)?;
+            }
+            Action::Gateway { shard, path, name, query, body } => {
+                const PATHS: [&str; 3] = ["POST /call/", "POST /publish/", "GET /subscribe/"];
+                const NAMES: &str = "raw mqtt retain retained envelope match=prefix match=wildcard \
+                    count= qos= expiry= property= eligible= exclude_authid= rkey= content_type=";
+                let names: Vec<_> = NAMES.split(' ').collect();
+                let name = name.as_ref().map_or_else(String::as_str, |at| uri(*at));
+                let mut head = format!("{}{name}?", PATHS[usize::from(*path) % PATHS.len()]);
+                for (at, value) in query {
+                    head.extend([names[usize::from(*at) % names.len()], value.as_deref().unwrap_or(""), "&"]);
+                }
+                head += &format!(" HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n", body.len());
+                let has_room = self.peers.len() < CONNECTIONS_MAX;
+                let at = has_room.then(|| self.rig.connect(usize::from(*shard) % shards, 1))??;
+                self.peers.push((Framing::WebSocket, Serializer::Json));
+                self.rig.receive(at, &[head.as_bytes(), body].concat());
             }
             Action::Send { link, message } => {
                 let at = self.link(*link)?;

@@ -11,3 +11,4 @@ mod heads;
 mod rights;
 mod routes;
 mod streams;
+mod subscriptions;

@@ -12,16 +12,24 @@ struct Prefixes<'a>(BTreeMap<String, &'a str>);
 /// A route of `spec` that may share requests with another realm, or with the router's own paths.
 pub fn overlapping_route<'a>(spec: &'a Spec, all: impl Iterator<Item = &'a Spec>) -> Option<&'a str> {
     let patterns = |spec: &'a Spec| spec.routes.iter().map(|route| route.pattern.as_str());
-    let foreign = all.filter(|other| other.realm != spec.realm && may_share_host(&other.host, &spec.host));
-    let (own, foreign) =
-        (Prefixes::of(patterns(spec)), Prefixes::of(foreign.flat_map(patterns).chain(BUILT_IN)));
-    let covering = own.0.iter().find_map(|(start, route)| foreign.below(start).map(|_| *route));
-    covering.or_else(|| foreign.0.keys().find_map(|start| own.below(start)))
+    let near = all.filter(|other| may_share_host(&other.host, &spec.host));
+    let (earlier, foreign): (Vec<_>, Vec<_>) = near.partition(|other| other.realm == spec.realm);
+    // Release 0.1.0 did not reserve this path, so a realm that has it keeps it.
+    let earlier = Prefixes::of(earlier.into_iter().filter(|it| it.host == spec.host).flat_map(patterns));
+    let subscribe = earlier.overlap(&Prefixes::of([SUBSCRIBE].into_iter())).is_none().then_some(SUBSCRIBE);
+    let foreign = foreign.into_iter().flat_map(patterns).chain(BUILT_IN).chain(subscribe);
+    Prefixes::of(patterns(spec)).overlap(&Prefixes::of(foreign))
 }
 
 impl<'a> Prefixes<'a> {
     fn of(patterns: impl Iterator<Item = &'a str>) -> Self {
         Self(patterns.map(|pattern| (beginning(pattern), pattern)).collect())
+    }
+
+    /// One of these routes that may share requests with one of the others.
+    fn overlap(&self, others: &Self) -> Option<&'a str> {
+        let covering = self.0.iter().find_map(|(start, route)| others.below(start).map(|_| *route));
+        covering.or_else(|| others.0.keys().find_map(|start| self.below(start)))
     }
 
     fn below(&self, start: &String) -> Option<&'a str> {
@@ -54,3 +62,4 @@ fn is_variable(part: &str) -> bool {
 }
 
 const BUILT_IN: [&str; 2] = ["/call/:procedure", "/publish/:topic"];
+const SUBSCRIBE: &str = "/subscribe/:topic";

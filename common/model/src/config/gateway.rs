@@ -9,19 +9,19 @@ use std::time::Duration;
 table! {
     /// The API gateway, on all listeners of websocket, auto and http.
     "[gateway]" Gateway {
-        /// Serve `POST /call/PROCEDURE` and `POST /publish/TOPIC`. API specifications are served either way.
+        /// Serve `/call`, `/publish` and `/subscribe`. API specifications are served either way.
         ///
         /// A request may do no more than a WAMP session of the same client on the same listener.
         direct: bool = true, Boolean, Now;
-        /// The realm of a `/call` or `/publish` request without `?realm=`; `""`: the first realm of this
-        /// file.
+        /// The realm of a `/call`, `/publish` or `/subscribe` request without `?realm=`; `""`: the first
+        /// realm of this file.
         realm: String = "", REALM, Now;
         /// How long a `/call` or `/publish` request waits for its result, or for the next progressive one.
         ///
         /// Common proxies give up after 60 s, with a less helpful error. The timeout does not apply to the
-        /// router's built-in watches and monitors.
+        /// router's built-in watches and monitors. A subscriber may leave its events unread for this long.
         timeout: Duration = "30s", Time(ms(100), HOUR), Now;
-        /// Idle time before a keep-alive comment in a stream of progressive results.
+        /// Idle time before a keep-alive comment in a stream of events or progressive results.
         ///
         /// Common proxies close a connection after 60 idle seconds.
         ping_interval: Duration = "20s", Time(ms(100), HOUR), Now;

@@ -19,6 +19,8 @@ pub(crate) struct Hosted {
 pub(crate) enum Reply {
     /// The login has succeeded.
     Joined { authextra: OwnedValue },
+    /// Its events follow in the ordinary queue of the session.
+    Subscribed,
     /// The acknowledgement of a publication.
     Published { request: u64, publication: u64 },
     /// `more`: it is progressive.
@@ -29,7 +31,7 @@ pub(crate) enum Reply {
     Refused { uri: String, text: String },
     /// The router's error for a request beyond a rate limit.
     RateLimited { text: String },
-    /// The login was refused, or the session has ended.
+    /// The login was refused, or the session or its subscription has ended.
     Ended { status: u16, uri: String, text: String },
 }
 

@@ -2,6 +2,7 @@
 
 use crate::conn::Conn;
 use crate::conn::conns::Conns;
+use crate::session::request::Verb;
 use codec::http::{Kind, is_transport_path, requested_path};
 use codec::mqtt::upgrade::offers_mqtt;
 use codec::transport::upgrade::MQTT_PATH;
@@ -9,8 +10,10 @@ use identity::ConnId;
 use model::config::Listener;
 
 /// The paths that the gateway serves without a specification.
-pub(crate) const CALL_PATH: &str = "/call/";
-pub(crate) const PUBLISH_PATH: &str = "/publish/";
+pub(crate) const DIRECT_PATHS: [(&str, Verb); 3] =
+    [("/call/", Verb::Call), ("/publish/", Verb::Publish), ("/subscribe/", Verb::Subscribe)];
+/// The query parameter which says that such a path ends in the levels of an MQTT topic, and not in a URI.
+pub(crate) const LEVELS_PARAMETER: &str = "mqtt";
 
 /// The role of a connection in HTTP.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -95,7 +98,7 @@ pub(crate) fn is_wamp_path(listener: &Listener, path: &str) -> bool {
 /// Whether the request that begins with `bytes` is known to be one for the gateway.
 pub(crate) fn is_for_gateway(clients: &Conns, listener: &Listener, bytes: &[u8]) -> bool {
     requested_path(bytes).filter(|path| !listener.echo && !is_wamp_path(listener, path)).is_some_and(|path| {
-        let is_direct = path.starts_with(CALL_PATH) || path.starts_with(PUBLISH_PATH);
+        let is_direct = DIRECT_PATHS.iter().any(|(start, _)| path.starts_with(start));
         (is_direct && clients.config.gateway.direct || clients.has_apis)
             && !(listener.mqtt && offers_mqtt(bytes))
     })

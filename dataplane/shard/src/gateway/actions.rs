@@ -4,7 +4,9 @@ use crate::gateway::connection::{Exchange, Step};
 use crate::gateway::hosted::{self, Submission};
 use crate::gateway::incoming::Incoming;
 use crate::gateway::outcome::{Failure, Fallible, Outcome, Token};
+use crate::gateway::respond::OCTET_STREAM;
 use crate::gateway::routing::{content, named_charset, named_media, unsupported_media};
+use crate::gateway::trace::TraceHeaders;
 use crate::service::frontends::Frontends;
 use crate::session::request::Verb;
 use apispec::{Action, Charset, Form, Input, Media, Operation, Reply, Wamp, status_of};
@@ -20,7 +22,7 @@ use std::time::Duration;
 /// Options that decide how many answers a request gets, so the gateway alone sets them.
 const OWN_OPTIONS: [&str; 3] = ["acknowledge", "progress", "receive_progress"];
 /// Options of a call or publication.
-const OPTIONS_MAX: usize = 24;
+const OPTIONS_MAX: usize = 26;
 /// Time for the bridge to report its own time-out.
 const BRIDGE_TIME: Duration = Duration::from_secs(1);
 /// Estimated cost of decoding a byte into a tree and using it.
@@ -119,7 +121,9 @@ impl<F: Frontends> Exchange<'_, F> {
 
     /// Calls or publishes in the connection's session, and waits so long for the answer; zero is the default.
     pub fn submit(&mut self, head: &Request<'_>, request: &Submission<'_>, time: Duration) -> Fallible {
+        let trace = TraceHeaders::of(head);
         let mut options = ArrayVec::<_, OPTIONS_MAX>::new();
+        options.extend(trace.iter().flat_map(TraceHeaders::options));
         if request.verb == Verb::Publish {
             options.push(("acknowledge", Field::Bool(true)));
         } else if let Some(key) = head.header("idempotency-key") {
@@ -163,7 +167,7 @@ impl<F: Frontends> Exchange<'_, F> {
                 let own = &mut self.state.style.headers;
                 own.retain(|(name, _)| headers.iter().all(|(given, _)| given != name));
                 own.extend(headers);
-                return self.respond(status, "application/octet-stream", &body);
+                return self.respond(status, OCTET_STREAM, &body);
             }
             Outcome::Result(result) => self.send_result(result, false),
             Outcome::Error(error) => self.send_error(&error),
@@ -208,7 +212,7 @@ impl<F: Frontends> Exchange<'_, F> {
         style.headers = headers;
         let (media, body) = match body.as_deref() {
             None => ("", Vec::new()),
-            Some(OwnedValue::Bin(bytes)) if !style.streams => ("application/octet-stream", bytes.clone()),
+            Some(OwnedValue::Bin(bytes)) if !style.streams => (OCTET_STREAM, bytes.clone()),
             Some(OwnedValue::Str(text)) if style.has("content-type") && !style.streams => {
                 ("", text.clone().into())
             }

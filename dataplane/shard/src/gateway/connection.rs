@@ -11,7 +11,6 @@ use crate::output::Output;
 use crate::service::Sessions;
 use crate::service::frontends::Frontends;
 use apispec::{Operation, Table, Values};
-use base::uri::wamp;
 use bytes::{Buf, BytesMut};
 use codec::http::{Problem, Reader};
 use identity::Slot;
@@ -60,7 +59,7 @@ pub(super) enum Step {
     Body,
     /// Waits for dealer or broker.
     Submitted,
-    /// Sends progressive results.
+    /// Sends progressive results, or the events of a subscription.
     Streaming,
     Parked(Token),
     /// The kept head is for a WAMP transport.
@@ -150,7 +149,7 @@ impl<F: Frontends> Exchange<'_, F> {
 
     fn advance(&mut self, bytes: &mut &[u8]) {
         while self.conn().out.bytes() < QUEUED_BYTES_MAX {
-            if self.take_reply() {
+            if self.take_reply() || self.pass_events() {
                 continue;
             }
             match self.read(bytes) {
@@ -217,8 +216,14 @@ impl<F: Frontends> Exchange<'_, F> {
     /// Handles the deadline of the connection.
     pub fn check(&mut self) {
         let is_open = self.conn().phase == Phase::Http;
-        if is_open && self.state.step == Step::Streaming && self.keep_stream_alive() {
+        if is_open
+            && self.state.step == Step::Streaming
+            && (self.end_if_remapped() || self.keep_stream_alive())
+        {
             return;
+        }
+        if self.is_subscribed() && self.is_backed_up() {
+            self.note_stalled_subscriber();
         }
         if !is_open || self.is_backed_up() {
             return self.sessions.forget(self.slot);
@@ -227,7 +232,7 @@ impl<F: Frontends> Exchange<'_, F> {
             Step::Head if self.state.reader.is_idle() => self.close(),
             Step::Closing | Step::Misdirected => self.close(),
             _ if self.sessions.router.cx.env.draining => {
-                self.give_up(Failure::new(503, wamp::SYSTEM_SHUTDOWN, "the node is shutting down"));
+                self.give_up(Failure::shutting_down());
             }
             Step::Head | Step::Body => self.give_up(Problem::Slow.into()),
             _ => {
@@ -250,6 +255,8 @@ impl<F: Frontends> Exchange<'_, F> {
         }
         if self.state.step == Step::Head && self.state.reader.is_idle() {
             self.close();
+        } else if self.is_subscribed() {
+            self.end_subscription(&Failure::shutting_down());
         }
     }
 

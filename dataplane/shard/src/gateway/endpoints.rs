@@ -154,6 +154,9 @@ impl Gateway {
                 Some(error(429, "temporarily_unavailable", "too many logins have failed")),
             ),
             login::Outcome::Refused(Refusal::Busy) => (Counter::LoginsBusy, Some(unavailable())),
+            login::Outcome::Refused(Refusal::Banned) => {
+                (Counter::LoginsBanned, Some(error(403, "access_denied", "this client is banned")))
+            }
             // Without an owner the control plane refuses the grant, as it does for one who may have none.
             _ => (Counter::LoginsFailed, (keyword == CLIENT).then(invalid_client)),
         };

@@ -5,6 +5,7 @@ use crate::gateway::connection::{Exchange, Step};
 use crate::gateway::hosted::{self, Submission};
 use crate::gateway::incoming::Incoming;
 use crate::gateway::outcome::{Failure, Fallible, Outcome, Token};
+use crate::gateway::trace::forward_context;
 use crate::service::Sessions;
 use crate::service::frontends::Frontends;
 use crate::session::request::Verb;
@@ -115,6 +116,7 @@ fn argument(request: &Incoming<'_>, forward: &Forward) -> Fallible<OwnedValue> {
     if let Origin::Ip(ip) = request.peer {
         add_missing(&mut headers, "x-forwarded-for", &ip.to_string());
     }
+    forward_context(request.head, &mut headers);
     add_missing(&mut headers, "x-forwarded-host", request.head.host);
     add_missing(&mut headers, "x-forwarded-proto", if request.is_tls { "https" } else { "http" });
     // The response to HEAD names the length of the body, which the gateway counts itself.

@@ -42,7 +42,7 @@ pub(crate) struct Visitor<'a> {
     pub is_foreign_page: bool,
 }
 
-/// A call or a publication. Its payload has not been checked.
+/// A call, a publication or a subscription. Its payload has not been checked.
 pub(crate) struct Submission<'a> {
     pub verb: Verb,
     pub uri: &'a str,
@@ -155,10 +155,19 @@ pub(crate) fn answer(
     if conns.push_reply(env, slot, reply) { Sent::Yes } else { Sent::Full }
 }
 
-/// Queues an acknowledgement or an error. A hosted session holds no subscriptions and no registrations.
+/// Queues an acknowledgement or an error. A hosted session holds no registrations.
 #[inline(never)]
 pub(crate) fn tell(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, message: Tell<'_>) {
+    if let Tell::Subscribed { request, .. } | Tell::Refused { what: Verb::Subscribe, request, .. } = message {
+        conns.pipelines.answered(slot, request);
+    }
     let reply = match message {
+        Tell::Subscribed { .. } => Reply::Subscribed,
+        Tell::Unsubscribed { reason, .. } => Reply::Ended {
+            status: 403,
+            uri: reason.uri().into(),
+            text: "the subscription was revoked".into(),
+        },
         Tell::Published { request, publication } => Reply::Published { request, publication },
         Tell::Refused { error: RouterError::RateLimited, text, .. } => {
             Reply::RateLimited { text: text.into() }

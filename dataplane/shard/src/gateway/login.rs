@@ -84,8 +84,7 @@ impl<'h> Shown<'h> {
             Some(Security::Oidc { .. }) => bearer().or_else(cookie),
         };
         match (&found, security) {
-            // RFC 6750, 3.1.
-            (Some((Scheme::Bearer, _)), _) => style.challenge = "Bearer error=\"invalid_token\"",
+            (Some((Scheme::Bearer, _)), _) => style.challenge = INVALID_TOKEN,
             (_, None | Some(Security::Basic)) if !is_foreign => {
                 style.challenge = "Basic realm=\"api\", charset=\"UTF-8\""
             }
@@ -93,6 +92,12 @@ impl<'h> Shown<'h> {
         }
         let (scheme, secret) = found.ok_or_else(|| missing(security, is_foreign))?;
         Ok(Self { scheme, secret, is_foreign })
+    }
+
+    /// A bearer token from the query (RFC 6750, 2.3), because an `EventSource` cannot send headers.
+    pub fn token(token: &'h str, style: &mut Style) -> Self {
+        style.challenge = INVALID_TOKEN;
+        Self { scheme: Scheme::Bearer, secret: token.into(), is_foreign: style.is_foreign }
     }
 
     fn presented(&self) -> Option<Presented> {
@@ -137,12 +142,12 @@ impl<F: Frontends> Exchange<'_, F> {
         let is_new_request = self.state.step == Step::Head;
         let is_foreign_page = self.state.style.is_foreign_page;
         let suits = |login: &Login| {
-            (&*login.realm, login.serializer, login.origin, login.is_foreign_page)
-                == (realm, serializer, origin, is_foreign_page)
+            (&*login.realm, login.origin, login.is_foreign_page) == (realm, origin, is_foreign_page)
                 && login.shown.equals(shown)
                 && (!is_new_request || self.is_current(login))
         };
         if self.state.login.as_ref().is_some_and(suits) {
+            self.use_serializer(serializer);
             return Ok(true);
         }
         if !is_new_request {
@@ -170,6 +175,15 @@ impl<F: Frontends> Exchange<'_, F> {
         self.state.login = Some(login);
         self.wait(Step::LoggingIn, time);
         Ok(false)
+    }
+
+    /// Sets the format of the session's payloads. It has no request under way.
+    pub fn use_serializer(&mut self, serializer: Serializer) {
+        if let Some(login) = self.state.login.as_mut().filter(|login| login.serializer != serializer)
+            && let Some(conn) = self.sessions.router.cx.clients.get(login.session)
+        {
+            (login.serializer, conn.serializer) = (serializer, serializer);
+        }
     }
 
     /// Whether a login still counts: it is recent, and neither its user nor the realm's policy has changed.
@@ -242,3 +256,6 @@ fn missing(security: Option<&Security>, is_foreign: bool) -> Failure {
 fn unauthenticated(message: impl Into<Cow<'static, str>>) -> Failure {
     Failure::new(401, wamp::AUTHENTICATION_FAILED, message)
 }
+
+/// RFC 6750, 3.1.
+const INVALID_TOKEN: &str = "Bearer error=\"invalid_token\"";

@@ -1,8 +1,8 @@
-//! The API gateway: HTTP requests as calls and publications.
+//! The API gateway: HTTP requests as calls, publications and subscriptions.
 //!
 //! ```text
 //! bytes ─▶ connection ─▶ routing ─▶ login ─▶ body ─▶ direct | actions ─▶ hosted session ─▶ dealer | broker
-//!   ◀───── respond ◀──────── replies ◀───────────────────────┴─ parked: endpoints | forward
+//!   ◀───── respond ◀──── replies | subscription ◀────────────┴─ parked: endpoints | forward
 //! ```
 //! Invariants: a connection handles one request at a time and has at most one session; a body is read only
 //! after its login; a connection closes after a response unless its request was read to the end.
@@ -16,9 +16,12 @@ pub(crate) mod hosted;
 mod incoming;
 mod login;
 mod outcome;
+mod query;
 mod replies;
 mod respond;
 mod routing;
+mod subscription;
+mod trace;
 
 use crate::conn::conns::Conns;
 use crate::conn::http_side::{Ended, Http};

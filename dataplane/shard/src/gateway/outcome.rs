@@ -65,6 +65,10 @@ impl Failure {
         Self::new(503, wamp::UNAVAILABLE, "the route changed during the request")
     }
 
+    pub(super) fn shutting_down() -> Self {
+        Self::new(503, wamp::SYSTEM_SHUTDOWN, "the node is shutting down")
+    }
+
     pub(super) fn untranslatable() -> Self {
         Self::new(502, "invalid_result", "the result cannot be expressed in the requested format")
     }

@@ -4,6 +4,7 @@ use crate::conn::hosted::{Body, Reply};
 use crate::gateway::connection::{Exchange, Step};
 use crate::gateway::hosted;
 use crate::gateway::outcome::{Failure, Fallible, Outcome};
+use crate::gateway::respond::OCTET_STREAM;
 use crate::service::frontends::Frontends;
 use base::uri::wamp;
 use codec::http::media_type;
@@ -47,6 +48,7 @@ impl<F: Frontends> Exchange<'_, F> {
                 }
                 self.env().pool.put_back(body.bytes);
             }
+            Reply::Subscribed => self.subscribed(),
             Reply::Published { publication, .. } if is_direct => {
                 self.pass_fields(&[("publication_id", Field::UInt(publication))], false);
             }
@@ -78,6 +80,12 @@ impl<F: Frontends> Exchange<'_, F> {
     fn pass_result(&mut self, from: Serializer, payload: Payload<'_>, more: bool) -> Fallible {
         let to = self.state.style.serializer;
         let mut room = self.env().pool.buffer();
+        if let Some(format) = self.state.style.raw {
+            let bytes = format.bytes(from, payload, &mut room).ok_or_else(Failure::untranslatable)?;
+            self.respond_or_stream(200, OCTET_STREAM, bytes, more);
+            self.env().pool.put_back(room);
+            return Ok(());
+        }
         let payload = if from == to { Ok(payload) } else { transcode::payload(from, payload, to, &mut room) };
         let payload = payload.map_err(|_| Failure::untranslatable())?;
         let (no_args, no_kwargs) = (NO_ARGS, NO_KWARGS);
@@ -117,5 +125,5 @@ fn router_error(uri: &str, text: &str) -> Outcome {
     Outcome::Error(OwnedValue::dict([uri, ("details", NO_KWARGS), args, ("kwargs", NO_KWARGS)]))
 }
 
-const NO_ARGS: OwnedValue = OwnedValue::List(Vec::new());
-const NO_KWARGS: OwnedValue = OwnedValue::Dict(Vec::new());
+pub(super) const NO_ARGS: OwnedValue = OwnedValue::List(Vec::new());
+pub(super) const NO_KWARGS: OwnedValue = OwnedValue::Dict(Vec::new());

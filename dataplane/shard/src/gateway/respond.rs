@@ -1,12 +1,14 @@
-//! Writes responses: whole ones, errors, and streams of progressive results.
+//! Writes responses: whole ones, errors, and streams of events.
 
 use crate::gateway::connection::{Exchange, Step};
 use crate::gateway::outcome::{Failure, Fallible};
+use crate::gateway::subscription::Subscription;
 use crate::service::frontends::Frontends;
 use apispec::Headers;
 use codec::http::answer::{self, Manner};
 use codec::http::response::{self, header};
 use codec::http::{Date, Problem, Request};
+use codec::topics::Format;
 use codec::wamp::encode::{self, Field};
 use codec::wamp::{OwnedValue, Serializer};
 use model::config::Listener;
@@ -15,6 +17,7 @@ use router::env::timers::{TICK, ticks};
 use std::time::Duration;
 
 const EVENT_STREAM: &str = "text/event-stream";
+pub(super) const OCTET_STREAM: &str = "application/octet-stream";
 const NO_STORE: &str = "no-store";
 /// Headers by which the author of a response lets it be cached without `Cache-Control` (RFC 9111, 3 and 4).
 const OF_CACHING: [&str; 3] = ["etag", "expires", "last-modified"];
@@ -42,6 +45,9 @@ pub(super) struct Style {
     pub patience: Duration,
     /// After the first result, the stream stays open however long the next one takes.
     pub is_endless: bool,
+    /// The result is sent as the bytes that an MQTT client would get.
+    pub raw: Option<Format>,
+    pub subscription: Option<Box<Subscription>>,
     is_head: bool,
     /// `Cache-Control`, unless `headers` has one; empty: none.
     caching: &'static str,
@@ -67,6 +73,8 @@ impl Default for Style {
             streams: false,
             patience: Duration::ZERO,
             is_endless: false,
+            raw: None,
+            subscription: None,
             is_head: false,
             caching: NO_STORE,
             date: Date::default(),
@@ -241,6 +249,17 @@ impl<F: Frontends> Exchange<'_, F> {
     }
 
     fn stream(&mut self, name: &str, data: &[u8], more: bool) {
+        let mut event = self.env().pool.buffer();
+        answer::event(name, data, &mut event);
+        self.send_events(&event);
+        self.env().pool.put_back(event);
+        if !more {
+            self.end_stream();
+        }
+    }
+
+    /// Sends a part of a stream, which it begins if need be, and waits for the next.
+    pub fn send_events(&mut self, events: &[u8]) {
         if self.state.step != Step::Streaming {
             let style = &mut self.state.style;
             // Before HTTP/1.1 a stream ends with its connection.
@@ -256,14 +275,12 @@ impl<F: Frontends> Exchange<'_, F> {
                 out.extend_from_slice(b"\r\n");
             });
         }
-        let mut event = self.env().pool.buffer();
-        answer::event(name, data, &mut event);
-        self.queue(|style, out| answer::stream(&style.manner, &event, out));
-        self.env().pool.put_back(event);
-        if more {
-            self.state.result_due = self.env().tick + ticks(self.state.style.patience);
-            return self.wait_in_stream(self.state.style.patience);
-        }
+        self.queue(|style, out| answer::stream(&style.manner, events, out));
+        self.state.result_due = self.env().tick + ticks(self.state.style.patience);
+        self.wait_in_stream(self.state.style.patience);
+    }
+
+    pub fn end_stream(&mut self) {
         self.queue(|style, out| answer::end_stream(&style.manner, out));
         self.end_response();
     }

@@ -8,6 +8,7 @@ use crate::gateway::incoming::Incoming;
 use crate::gateway::login::Shown;
 use crate::gateway::outcome::{Failure, Fallible};
 use crate::service::frontends::Frontends;
+use crate::session::request::Verb;
 use apispec::{Action, Charset, Input, Media, Method, Route, Security};
 use codec::http::{HeaderRoom, Problem, Request, answer};
 use model::security::order::ADMIN_REALM;
@@ -50,16 +51,21 @@ impl<F: Frontends> Exchange<'_, F> {
 
     fn serve_direct(&mut self, head: &Request<'_>, path: &str, body: Body<'_, '_>) -> Fallible {
         let target = Direct::target(path).ok_or(Problem::Path)?;
-        if head.method != "POST" {
-            return self.list_methods(head, "POST, OPTIONS");
+        let (method, allow) =
+            if target.0 == Verb::Subscribe { ("GET", "GET, OPTIONS") } else { ("POST", "POST, OPTIONS") };
+        if head.method != method {
+            return self.list_methods(head, allow);
         }
         if head.is_encoded {
             return Err(Problem::Encoded.into());
         }
         let direct = Direct::read(target, head, &mut self.state.style)?;
-        let shown = Shown::read(head, None, &mut self.state.style)?;
+        let shown = match &direct.query.access_token {
+            Some(token) => Shown::token(token, &mut self.state.style),
+            None => Shown::read(head, None, &mut self.state.style)?,
+        };
         let time = self.clients().config.gateway.timeout;
-        if self.log_in(direct.realm.as_deref(), direct.serializer, &shown)?
+        if self.log_in(direct.query.realm.as_deref(), direct.serializer, &shown)?
             && let Some(body) = self.read_body(head, body, usize::MAX, time)?
         {
             self.run_direct(head, &direct, &body)?;
