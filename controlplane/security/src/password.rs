@@ -103,7 +103,9 @@ impl PasswordOptions {
 
     /// These options for a user's next password, unless they would store it less safely than the last one.
     pub fn after(self, last: Option<&Credential>) -> Self {
-        last.filter(|last| last.is_only_scram() && !self.only_scram).map_or(self, Self::of)
+        let is_safer =
+            |last: &&Credential| last.is_only_scram() && last.imported.is_none() && !self.only_scram;
+        last.filter(is_safer).map_or(self, Self::of)
     }
 
     pub fn of(credential: &Credential) -> Self {

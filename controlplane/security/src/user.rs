@@ -12,7 +12,7 @@ use crate::refusal::Refusal;
 use crate::slots::{self, Slots};
 use base::hex;
 use base::limits::URI_BYTES_MAX;
-use model::security::User;
+use model::security::{Credential, User};
 use procedures::GROUPS_MAX;
 use procedures::types::{self, Object, UserSettings};
 use serde_json::{Value, json};
@@ -149,6 +149,13 @@ impl StoredUser {
             Some(wanted) if !wanted.is_null() => options.with(wanted)?,
             _ => options.after(user.password.as_ref()),
         };
+        if let Some(hash) = data.take("password_hash").filter(|hash| !hash.is_null()) {
+            if data.has("password") {
+                return Err(Refusal::invalid_value("a user has password or password_hash, not both"));
+            }
+            let imported = Credential::import(hash.as_str().unwrap_or_default());
+            user.password = Some(imported.map_err(|error| Refusal::invalid_value(error.to_string()))?);
+        }
         match data.take("password") {
             None => {}
             Some(Value::Null) => user.password = None,
@@ -164,6 +171,7 @@ impl StoredUser {
     /// It shows no secret.
     pub fn show(&self) -> types::User {
         let user = &self.user;
+        let own_password = user.password.as_ref().filter(|password| password.imported.is_none());
         let settings = UserSettings {
             username: user.name.clone(),
             aliases: user.aliases.clone(),
@@ -172,7 +180,7 @@ impl StoredUser {
             meta: show_meta(&user.meta),
             authorized_keys: user.authorized_keys.iter().map(|key| hex::encode(key)).collect(),
             sso_realm_uri: Some(self.sso_realm.clone()).filter(|realm| !realm.is_empty()),
-            password_opts: user.password.as_ref().map(|password| PasswordOptions::of(password).show()),
+            password_opts: own_password.map(|password| PasswordOptions::of(password).show()),
         };
         let has_authorized_keys = !user.authorized_keys.is_empty();
         types::User { settings, has_password: user.password.is_some(), has_authorized_keys }

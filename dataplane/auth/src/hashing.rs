@@ -33,6 +33,7 @@ pub struct Hashing {
 }
 
 /// How far a request gets without hashing.
+#[allow(clippy::large_enum_variant, reason = "it is only returned, never kept")]
 pub(super) enum Progress {
     Done(Outcome),
     Hash { challenge: Box<Challenge>, costly: Costly, password: Password, purpose: Purpose },

@@ -1,5 +1,9 @@
 //! Stored passwords: never the text, only keys derived from it.
 
+mod imported;
+
+pub use imported::{HashError, Imported, Scheme};
+
 use argon2::{Algorithm, Argon2, Params, Version};
 use base64::Engine;
 use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD};
@@ -28,6 +32,10 @@ pub struct Credential {
     /// Autobahn and Crossbar.io do.
     #[serde(default)]
     pub text_keys: Option<ScramKeys>,
+    /// The text of an [`Imported`] hash, which then decides. A release that skips this field finds a secret
+    /// that no password matches.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub imported: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,7 +89,36 @@ impl Credential {
         } else {
             Secret::Key { key: kdf.derive(password, salt.as_bytes())?, prepared: Some(prepared_key) }
         };
-        Ok(Self { kdf, salt, secret, text_keys })
+        Ok(Self { kdf, salt, secret, text_keys, imported: None })
+    }
+
+    /// Keeps the hash of another broker. [`Credential::kdf`] is the one of ours that costs about as much.
+    ///
+    /// # Errors
+    /// The text is no [`Imported`] hash.
+    pub fn import(text: &str) -> Result<Self, HashError> {
+        let Imported { scheme, hash, .. } = Imported::parse(text)?;
+        let kdf = match scheme {
+            Scheme::Sha512 => Kdf::Pbkdf2 { iterations: ITERATIONS_MIN },
+            Scheme::Pbkdf2Sha512 { iterations } | Scheme::WampCra { iterations } => {
+                Kdf::Pbkdf2 { iterations: iterations.get().max(ITERATIONS_MIN) }
+            }
+            Scheme::Scram { iterations, memory_kib: 0, .. } => Kdf::Pbkdf2 { iterations: iterations.get() },
+            Scheme::Scram { iterations, memory_kib, .. } => {
+                Kdf::Argon2id { iterations: iterations.get(), memory_kib }
+            }
+            Scheme::Argon2id { iterations, memory_kib, .. } => Kdf::Argon2id { iterations, memory_kib },
+        };
+        let only_scram = !matches!(scheme, Scheme::WampCra { .. });
+        let mut credential = Self::made_up(kdf, only_scram, hmac_sha256(text.as_bytes(), b"imported"));
+        if let (Scheme::Scram { server, .. }, Ok(stored)) = (scheme, hash.try_into()) {
+            credential.secret = Secret::Scram(ScramKeys { stored, server });
+        }
+        Ok(Self { imported: Some(text.to_owned()), ..credential })
+    }
+
+    fn imported(&self) -> Option<Imported> {
+        Imported::parse(self.imported.as_deref()?).ok()
     }
 
     /// A fake credential that no password matches, so that neither the challenge nor the timing reveals that
@@ -93,15 +130,16 @@ impl Credential {
             true => Secret::Scram(keys),
             false => Secret::Key { key: derive("key"), prepared: None },
         };
-        Self { kdf, salt: BASE64_STANDARD.encode(&derive("salt")[..16]), secret, text_keys: None }
+        let salt = BASE64_STANDARD.encode(&derive("salt")[..16]);
+        Self { kdf, salt, secret, text_keys: None, imported: None }
     }
 
     /// The key that a client derives from the password and the server's salt.
     ///
     /// # Errors
     /// As [`Credential::new`].
-    pub fn client_key(password: &str, kdf: Kdf, salt: &str) -> Result<[u8; 32], CredentialError> {
-        kdf.derive(password, salt.as_bytes())
+    pub fn client_key(password: &str, kdf: Kdf, salt: impl AsRef<[u8]>) -> Result<[u8; 32], CredentialError> {
+        kdf.derive(password, salt.as_ref())
     }
 
     /// See [`Secret::Scram`].
@@ -112,6 +150,14 @@ impl Credential {
     /// Whether this is the password. Takes as long as [`Credential::new`], right or wrong.
     pub fn is(&self, password: &str) -> bool {
         let is_equal = |one: &[u8], other: &[u8]| bool::from(one.ct_eq(other));
+        if let Some(imported) = self.imported() {
+            let given = imported.derive(password);
+            // A cheaper check than that of a made-up user would reveal that this one exists.
+            if given.is_none() || self.kdf == (Kdf::Pbkdf2 { iterations: ITERATIONS_MIN }) {
+                std::hint::black_box(self.kdf.derive(password, self.salt.as_bytes()).ok());
+            }
+            return given.is_some_and(|given| is_equal(&given, &imported.hash));
+        }
         match &self.secret {
             Secret::Key { key, .. } => {
                 self.kdf.derive(password, self.salt.as_bytes()).is_ok_and(|given| is_equal(&given, key))
@@ -126,9 +172,32 @@ impl Credential {
 
     /// The key with which a client signs a WAMP-CRA challenge, if this password can be used for that.
     pub fn cra_key(&self) -> Option<String> {
+        if let Some(Imported { scheme, hash, .. }) = self.imported() {
+            return matches!(scheme, Scheme::WampCra { .. }).then(|| BASE64_STANDARD.encode(hash));
+        }
         match (&self.secret, self.kdf) {
             (Secret::Key { key, .. }, Kdf::Pbkdf2 { .. }) => Some(BASE64_STANDARD.encode(key)),
             _ => None,
+        }
+    }
+
+    /// The salt, iterations and length with which a client derives [`Credential::cra_key`], if there is one.
+    pub fn cra_salting(&self) -> Option<(String, NonZeroU32, usize)> {
+        match (self.imported(), &self.secret, self.kdf) {
+            (Some(Imported { scheme: Scheme::WampCra { iterations }, salt, hash }), ..) => {
+                Some((String::from_utf8(salt).ok()?, iterations, hash.len()))
+            }
+            (None, Secret::Key { key, .. }, Kdf::Pbkdf2 { iterations }) => {
+                Some((self.salt.clone(), NonZeroU32::new(iterations)?, key.len()))
+            }
+            _ => None,
+        }
+    }
+
+    pub fn scram_salt(&self) -> Vec<u8> {
+        match self.imported() {
+            Some(Imported { scheme: Scheme::Scram { .. }, salt, .. }) => salt,
+            _ => self.salt.clone().into_bytes(),
         }
     }
 
@@ -170,7 +239,8 @@ impl Kdf {
     pub fn check(self) -> Result<(), CredentialError> {
         let (is_allowed, text) = match self {
             Self::Pbkdf2 { iterations } => {
-                ((4_096..=1_000_000).contains(&iterations), "PBKDF2 takes 4,096 to 1,000,000 iterations")
+                let is_allowed = (ITERATIONS_MIN..=1_000_000).contains(&iterations);
+                (is_allowed, "PBKDF2 takes 4,096 to 1,000,000 iterations")
             }
             Self::Argon2id { iterations, memory_kib } => (
                 (1..=16).contains(&iterations) && (8..=1 << 18).contains(&memory_kib),
@@ -218,6 +288,9 @@ pub fn hmac_sha256(key: &[u8], message: &[u8]) -> [u8; 32] {
     signed.as_ref().try_into().expect("SHA-256 gives 32 bytes")
 }
 
+/// Of PBKDF2.
+const ITERATIONS_MIN: u32 = 4_096;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -235,6 +308,54 @@ mod tests {
                 assert_eq!(stored.cra_key().is_some(), !only_scram && kdf == PBKDF2);
                 assert!(!format!("{stored:?}").contains(&stored.salt));
             }
+        }
+    }
+
+    /// By mosquitto_passwd 2.0, the reference implementation of Argon2, and Python's hashlib.
+    const HASHES: [(&str, &str); 4] = [
+        (
+            "$6$crPXQvFD15wXHqGH$NoYpY+g55y/D6Zmkwb7NfRarr0fBEfFd/cVmj/Vjs5wOJ72w5WpoBh77vHkY2LkN5Gm+8j8zasik\
+             7bijgYPdKQ==",
+            "password 6",
+        ),
+        (
+            "$7$101$emE8d4vcLfrxlGkx$fOHpmVEQz/oZGLJvt5OQln6LyBSqgzTE2xNc94xgiOpzQ3iqt5OQIMe3lFHr6lfw1Qjiw2gU\
+             9GiGEH6xiqcoDw==",
+            "pässword 7",
+        ),
+        (
+            "$argon2id$v=19$m=64,t=1,p=2$MDEyMzQ1Njc4OWFiY2RlZg$ygx24VC5UMmzlD1YNsvYxlCFdvvOJzQQGxGa3nl1lZlsO\
+             2CL2diiG7vx5Q4y4qf/UDI0vCn+0vrXgMJdFod8xA",
+            "password a",
+        ),
+        ("$wampcra$100$c2FsdDEyMw$EX1Y3Q9BMM2oGLxsGqDgFQ==", "secret"),
+    ];
+
+    #[test]
+    fn imported_hashes_match_their_passwords_and_none_in_an_older_release() {
+        for (hash, password) in HASHES {
+            let stored = Credential::import(hash).unwrap();
+            assert!(stored.is(password) && !stored.is("other") && !stored.is(hash), "{hash}");
+            assert_eq!(stored.cra_salting().is_some(), hash.starts_with("$wampcra$"));
+            for bytes in [rmp_serde::to_vec(&stored), rmp_serde::to_vec_named(&stored)] {
+                assert_eq!(rmp_serde::from_slice::<Credential>(&bytes.unwrap()).unwrap(), stored);
+            }
+            assert!(!Credential { imported: None, ..stored }.is(password));
+        }
+    }
+
+    #[test]
+    fn damaged_and_endless_hashes_are_refused() {
+        let [six, seven, argon2, _] = HASHES.map(|(hash, _)| hash);
+        for (text, error) in [
+            ("plain".to_owned(), HashError::Scheme),
+            (six[..40].to_owned(), HashError::Form),
+            (seven.replace("$101$", "$0$"), HashError::Cost),
+            (seven.replace("$101$", "$4000000000$"), HashError::Cost),
+            (argon2.replace("m=64", "m=4000000"), HashError::Cost),
+            (argon2.replace("p=2", "p=4000000000"), HashError::Cost),
+        ] {
+            assert_eq!(Credential::import(&text), Err(error), "{text}");
         }
     }
 
