@@ -90,10 +90,10 @@ impl Data {
         self.fields.contains_key(name)
     }
 
-    /// Whether it has fields, and each is `name` or one of `removed` with null.
-    pub fn sets_only(&self, name: &str, removed: &[&str]) -> bool {
+    /// Whether it has fields, and each is one of `names`, or one of `removed` with null.
+    pub fn sets_only(&self, names: &[&str], removed: &[&str]) -> bool {
         let fits = |(field, value): (&String, &Value)| {
-            field == name || value.is_null() && removed.contains(&field.as_str())
+            names.contains(&field.as_str()) || value.is_null() && removed.contains(&field.as_str())
         };
         !self.fields.is_empty() && self.fields.iter().all(fits)
     }

@@ -45,7 +45,10 @@ impl Meta {
         if router.cx.routes.subscribed_router_topic(realm, topic).is_none() {
             return;
         }
-        let args = vec![session.into(), (*identity.authid).into(), (*identity.authrole).into()];
+        let mut args = vec![session.into()];
+        if !router.cx.routes.realms[realm].rules.has_crossbar_events() {
+            args.extend([identity.shown_authid(), &*identity.authrole].map(OwnedValue::from));
+        }
         announce(router, slot, realm, topic, args);
     }
 }
@@ -72,8 +75,9 @@ pub(super) fn publish_holder(
 ) {
     let Gone { about: About { kind, realm, ref uri, .. }, session, slot } = *holder;
     let named = (if kind == RouteKind::Topic { "topic" } else { "procedure" }, &**uri);
-    if let Some(extra) = router.cx.routes.realms[realm].rules.audience_of(topic) {
-        let args = vec![session.into(), route];
-        router.broker.announce(&mut router.cx, slot, (realm, topic), &extra, args, Some(named));
+    let rules = &router.cx.routes.realms[realm].rules;
+    if let Some(extra) = rules.audience_of(topic) {
+        let (args, named) = (vec![session.into(), route], (!rules.has_crossbar_events()).then_some(named));
+        router.broker.announce(&mut router.cx, slot, (realm, topic), &extra, args, named);
     }
 }

@@ -36,7 +36,7 @@ pub(super) struct Screened<'a> {
 pub(super) enum Passage {
     /// The grants decide.
     ByGrants,
-    /// The authorizer has allowed it. `disclose`: WAMP subscribers learn who has published.
+    /// It is known to be allowed. `disclose`: WAMP subscribers learn who has published.
     Approved { disclose: bool },
     /// It comes again in [`release_held`]. Until then the client's packets wait.
     Waits,
@@ -71,7 +71,10 @@ pub(super) fn screen(
     };
     check_rules(sessions, slot, what, (policy, uri), retain, payload)?;
     let undecided = authorizer::undecided_action(&sessions.router.cx, slot, permission, policy, uri, &[]);
-    let Some(mut action) = undecided else { return Ok(Passage::ByGrants) };
+    let Some(mut action) = undecided else {
+        let disclose = sessions.session(slot).is_disclosed(permission, uri);
+        return Ok(if disclose { Passage::Approved { disclose } } else { Passage::ByGrants });
+    };
     if retain {
         action.options = OwnedValue::dict([("retain", true)]).to_bytes(Serializer::MsgPack);
     }

@@ -101,8 +101,7 @@ mod tests {
 
     #[test]
     fn requests_read_back_and_malformed_ones_are_refused() {
-        let known =
-            Identity { authid: "joe".into(), authrole: "user".to_owned().into(), user: Some(Box::default()) };
+        let known = Identity { authid: "joe".into(), user: Some(Box::default()), ..Identity::anonymous(0) };
         let who = known.pack_for_call(7);
         let origins = [
             Origin::Hidden,

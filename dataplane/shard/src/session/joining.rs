@@ -21,6 +21,8 @@ pub(crate) struct Joining {
     pub resumable: Option<bool>,
     /// `None` for an anonymous session.
     pub user: Option<Rc<Identity>>,
+    /// Set if an anonymous session has another name or role than usual.
+    pub anonymous: Option<Rc<Identity>>,
     /// `WELCOME.Details.authextra`.
     pub authextra: Vec<(String, OwnedValue)>,
     /// The user may not have a session any more.
@@ -29,7 +31,11 @@ pub(crate) struct Joining {
 
 impl Joining {
     pub fn identity(&self) -> Rc<Identity> {
-        self.user.clone().unwrap_or_else(|| Rc::new(Identity::anonymous(self.id)))
+        self.user
+            .as_ref()
+            .or(self.anonymous.as_ref())
+            .cloned()
+            .unwrap_or_else(|| Rc::new(Identity::anonymous(self.id)))
     }
 
     /// Applies changes of the users of its realm.

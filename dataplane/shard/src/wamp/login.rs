@@ -55,7 +55,7 @@ pub(crate) fn push_welcome(
     let mut details = vec![
         ("roles", Field::Value(rules.announced.get_or_init(|| roles::roles(rules.off)))),
         ("realm", Field::Str(&name)),
-        ("authid", Field::Str(&identity.authid)),
+        ("authid", Field::Str(identity.shown_authid())),
         ("authrole", Field::Str(&identity.authrole)),
         ("authmethod", Field::Str(identity.authmethod())),
         ("authprovider", Field::Str(identity.authprovider())),
