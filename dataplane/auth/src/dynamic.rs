@@ -6,7 +6,8 @@
 //! tls, anonymous:              HELLO ─▶ procedure ─▶ WELCOME
 //! ```
 //! Invariants: it is never asked about a stored user, and cannot give a session the name of one. A client
-//! that it refuses is still challenged where the method has a challenge.
+//! that it refuses is still challenged where the method has a challenge. It can send a client only to a realm
+//! that has the same authenticator.
 
 use super::cryptosign;
 use super::principal::Principal;
@@ -96,7 +97,11 @@ impl Auth {
         hello: &Hello,
         method: Method,
     ) -> Option<(&RealmSecurity, &AuthCallback)> {
-        let (_, security) = self.directory.realm(&hello.realm)?;
+        self.authenticator_of(&hello.realm, method)
+    }
+
+    fn authenticator_of(&self, realm: &str, method: Method) -> Option<(&RealmSecurity, &AuthCallback)> {
+        let (_, security) = self.directory.realm(realm)?;
         let authenticator = security.authenticator.as_ref().filter(|it| it.methods.contains(&method))?;
         let is_open = security.allows_connections && security.methods.contains(&method);
         is_open.then_some((security, &authenticator.callback))
@@ -144,10 +149,7 @@ impl Auth {
     pub(super) fn decided(&mut self, now: Now, challenge: &Challenge, decision: Decision) -> Outcome {
         let Challenge { hello, method, task } = challenge;
         let principal = match decision {
-            Decision::Answer(answer) => Principal::read(answer, &hello.realm).or_else(|| {
-                self.log_cause(now, hello, format_args!("the authenticator named no `role` in this realm"));
-                None
-            }),
+            Decision::Answer(answer) => self.read_principal(now, hello, *method, answer),
             Decision::Error => None,
             Decision::Unavailable => return Outcome::Refused(Refusal::Undecided),
         };
@@ -169,6 +171,36 @@ impl Auth {
         }
         let random = self.entropy.draw();
         self.settle(now.at, hello, attempt, self.follow(now, hello, *method, principal, random))
+    }
+
+    fn read_principal(
+        &self,
+        now: Now,
+        hello: &Hello,
+        method: Method,
+        answer: OwnedValue,
+    ) -> Option<Principal> {
+        let cause = match Principal::read(answer) {
+            Some(principal) if self.realm_of(hello, method, &principal).is_some() => return Some(principal),
+            Some(_) if hello.may_move => {
+                "the authenticator chose a realm that is closed or has another authenticator; give both \
+                 realms the same `procedure`, `realm` and `authmethods`"
+            }
+            Some(_) => "the authenticator chose another realm, which it can do only for WAMP clients",
+            None => "the authenticator named no `role`",
+        };
+        self.log_cause(now, hello, format_args!("{cause}"));
+        None
+    }
+
+    /// The realm that a principal joins.
+    fn realm_of(&self, hello: &Hello, method: Method, principal: &Principal) -> Option<&RealmSecurity> {
+        let (asked, callback) = self.authenticator(hello, method)?;
+        let Some(name) = principal.text("realm").filter(|name| *name != hello.realm) else {
+            return Some(asked);
+        };
+        let (chosen, other) = self.authenticator_of(name, method).filter(|_| hello.may_move)?;
+        ((&other.realm, &other.procedure) == (&callback.realm, &callback.procedure)).then_some(chosen)
     }
 
     /// Challenges the client to prove that it is the principal, where the method has a proof left.
@@ -266,9 +298,8 @@ impl Auth {
         principal: Option<&Principal>,
         mut authextra: Vec<(String, OwnedValue)>,
     ) -> Outcome {
-        let Some((principal, (security, _))) = principal.zip(self.authenticator(hello, method)) else {
-            return FAILED;
-        };
+        let Some(principal) = principal else { return FAILED };
+        let Some(security) = self.realm_of(hello, method, principal) else { return FAILED };
         let claimed = hello.authid.as_deref().filter(|_| method != Method::Anonymous);
         let authid = principal
             .text("authid")
@@ -294,7 +325,8 @@ impl Auth {
             evidence: Evidence::Authenticator,
             is_stored: false,
         };
-        Outcome::Welcome(Box::new(Admitted { user: Some(user), authextra }))
+        let realm = (security.realm != hello.realm).then(|| security.realm.clone());
+        Outcome::Welcome(Box::new(Admitted { user: Some(user), authextra, realm, ..Admitted::default() }))
     }
 }
 
@@ -304,15 +336,11 @@ fn pending(hello: &Hello, method: Method, stage: Stage) -> Box<Challenge> {
 
 /// The third argument of the procedure, the same for all methods. `None` if `authextra` was too long.
 fn details(hello: &Hello, method: Method, ticket: Option<&str>) -> Option<Vec<(String, OwnedValue)>> {
-    let sent = hello.client.credentials.iter();
-    let headers = sent.flat_map(|it| [("cookie", &*it.cookie), ("authorization", &*it.authorization)]);
+    let headers = hello.client.credentials.iter().flat_map(|sent| sent.headers());
     let certificate = hello.client.certificate.as_deref().map_or(OwnedValue::Null, describe);
     let mut transport = hello.client.transport.clone();
     transport.extend([
-        (
-            "http_headers_received".to_owned(),
-            OwnedValue::dict(headers.filter(|(_, value)| !value.is_empty())),
-        ),
+        ("http_headers_received".to_owned(), OwnedValue::dict(headers)),
         ("peer_certificate".to_owned(), certificate),
     ]);
     let details = [

@@ -25,15 +25,15 @@ pub(super) struct Salting<'a> {
 }
 
 impl Principal {
-    /// `None` unless the answer is a clear yes for this realm. Text stands for the role.
-    pub fn read(answer: OwnedValue, realm: &str) -> Option<Self> {
+    /// `None` unless the answer is a clear yes. Text stands for the role.
+    pub fn read(answer: OwnedValue) -> Option<Self> {
         let principal = Self(Arc::new(match answer {
             role @ OwnedValue::Str(_) => OwnedValue::dict([("role", role)]),
             other => other,
         }));
         let is_clear = is_name(principal.role())
             && principal.get("authid").is_none_or(|authid| authid.as_str().is_some_and(is_name))
-            && principal.get("realm").is_none_or(|named| named.as_str() == Some(realm));
+            && principal.get("realm").is_none_or(|realm| realm.as_str().is_some());
         is_clear.then_some(principal)
     }
 
@@ -87,7 +87,8 @@ impl Principal {
         };
         let secret =
             Secret::Scram(ScramKeys { stored: self.key("stored-key")?, server: self.key("server-key")? });
-        Some((Credential { kdf, salt: String::new(), secret, text_keys: None }, unhex(self.text("salt")?)?))
+        let credential = Credential { kdf, salt: String::new(), secret, text_keys: None, imported: None };
+        Some((credential, unhex(self.text("salt")?)?))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Credentials in the headers of the HTTP request with which a client connects.
 
 use super::request::authority_at;
+use std::collections::BTreeMap;
 use std::fmt;
 
 #[derive(Clone, PartialEq, Eq, Default)]
@@ -8,12 +9,14 @@ pub struct Credentials {
     /// The values of `Cookie` and `Authorization`; empty if there is none.
     pub cookie: String,
     pub authorization: String,
+    /// The other headers, as lines `name:value`, without those that only set up a WebSocket.
+    others: String,
     /// The page that a browser sent them for, unless it is of the host that it asks.
     foreign_origin: Option<Vec<u8>>,
 }
 
 impl Credentials {
-    /// `None` if the request has none.
+    /// `None` if the request has no headers that a login could use.
     pub(crate) fn read(headers: &[httparse::Header<'_>]) -> Option<Box<Self>> {
         let values = |name: &'static str| {
             headers.iter().filter(move |it| it.name.eq_ignore_ascii_case(name)).map(|it| it.value)
@@ -21,7 +24,11 @@ impl Credentials {
         // A proxy that speaks HTTP/2 to the browser may pass on each cookie by itself.
         let cookie = values("cookie").map(String::from_utf8_lossy).collect::<Vec<_>>().join("; ");
         let authorization = String::from_utf8_lossy(values("authorization").next().unwrap_or_default());
-        if cookie.is_empty() && authorization.is_empty() {
+        let mut others = String::with_capacity(OTHERS_BYTES);
+        for header in headers.iter().filter(|header| is_other(header.name)) {
+            others.extend([header.name, ":", &*String::from_utf8_lossy(header.value), "\n"]);
+        }
+        if cookie.is_empty() && authorization.is_empty() && others.is_empty() {
             return None;
         }
         let is_own = |origin: &[u8]| {
@@ -29,7 +36,24 @@ impl Credentials {
             both.is_some_and(|(at, host)| origin[at..].eq_ignore_ascii_case(host))
         };
         let foreign_origin = values("origin").find(|origin| !is_own(origin)).map(<[u8]>::to_vec);
-        Some(Box::new(Self { cookie, authorization: authorization.into_owned(), foreign_origin }))
+        Some(Box::new(Self { cookie, authorization: authorization.into_owned(), others, foreign_origin }))
+    }
+
+    /// The headers for an authenticator, by their names in lower case. Repeated ones are joined by commas.
+    pub fn headers(&self) -> BTreeMap<String, String> {
+        let own = [("cookie", &*self.cookie), ("authorization", &*self.authorization)];
+        let own = own.into_iter().filter(|(_, value)| !value.is_empty());
+        let mut headers = BTreeMap::<String, String>::new();
+        for (name, value) in own.chain(self.others.lines().filter_map(|line| line.split_once(':'))) {
+            let entry = headers.entry(name.to_ascii_lowercase());
+            entry.and_modify(|list| list.extend([", ", value])).or_insert_with(|| value.to_owned());
+        }
+        headers
+    }
+
+    /// Keeps only `Cookie` and `Authorization`.
+    pub fn drop_other_headers(&mut self) {
+        self.others = String::new();
     }
 
     /// Whether the credentials may be used. A browser adds them to the requests of any page, so a
@@ -58,6 +82,17 @@ impl Credentials {
     }
 }
 
+fn is_other(name: &str) -> bool {
+    const WEBSOCKET: &str = "sec-websocket-";
+    let is_of_websocket =
+        name.get(..WEBSOCKET.len()).is_some_and(|start| start.eq_ignore_ascii_case(WEBSOCKET));
+    let is = |other: &&str| name.eq_ignore_ascii_case(other);
+    !is_of_websocket && !["cookie", "authorization", "connection", "upgrade"].iter().any(is)
+}
+
+/// Enough for the headers of most clients.
+const OTHERS_BYTES: usize = 128;
+
 /// Does not show the secrets.
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -76,7 +111,7 @@ mod tests {
 
     #[test]
     fn tickets_are_found_by_realm_among_other_cookies() {
-        assert_eq!(read(&[("Host", "a")]), None);
+        assert_eq!(read(&[("Upgrade", "websocket")]), None);
         let found = read(&[
             ("Cookie", "x; signalbox_ticket_ab=1;xsignalbox_ticket_c=3"),
             ("cookie", "bondy_ticket_b=\"2=\""),
@@ -85,6 +120,15 @@ mod tests {
         let found = found.unwrap();
         assert_eq!(["ab", "b", "c"].map(|realm| found.ticket(realm)), [Some("1"), Some("2="), None]);
         assert_eq!(found.bearer(), Some("t"));
+    }
+
+    #[test]
+    fn an_authenticator_gets_each_header_once() {
+        let sent = [("X-User", "a:1"), ("Cookie", "c"), ("x-user", "b"), ("Sec-WebSocket-Key", "random")];
+        let mut found = read(&sent).unwrap();
+        assert_eq!(format!("{:?}", found.headers()), r#"{"cookie": "c", "x-user": "a:1, b"}"#);
+        found.drop_other_headers();
+        assert_eq!(format!("{:?}", found.headers()), r#"{"cookie": "c"}"#);
     }
 
     #[test]

@@ -197,7 +197,7 @@ fn open_websocket<'b>(conns: &mut Conns, env: &mut ShardEnv, slot: Slot, bytes: 
                 conns.begin_mqtt(slot, true);
                 return Opened::Rest(&mut bytes[rest..]);
             }
-            conns.keep_credentials(slot, request.credentials);
+            conns.keep_credentials(slot, slot, request.credentials);
             let spoken = request.subprotocol.unwrap_or(Serializer::Json.into());
             set_framing(conns, slot, spoken.framing(), spoken.serializer);
             conns.set_up_compression(env, slot, request.deflate);

@@ -15,7 +15,7 @@ pub(super) struct PendingLogins {
     count: u32,
     /// The additional places taken by those that have sent a lot.
     places: u32,
-    /// Cookies and tokens of the HTTP requests with which they came.
+    /// Headers of the HTTP requests with which they came.
     credentials: BTreeMap<Slot, Box<Credentials>>,
 }
 
@@ -79,9 +79,13 @@ impl Conns {
     }
 
     /// Keeps the credentials of a request for its login, unless a foreign page made the browser send them.
-    pub(crate) fn keep_credentials(&mut self, slot: Slot, sent: Option<Box<Credentials>>) {
+    /// On a listener with trusted proxies, only they can send other headers. `via` has brought the request.
+    pub(crate) fn keep_credentials(&mut self, slot: Slot, via: Slot, sent: Option<Box<Credentials>>) {
         let listener = self.listener(slot);
-        if let Some(credentials) = sent.filter(|sent| sent.are_trusted(|origin| listener.names(origin))) {
+        if let Some(mut credentials) = sent.filter(|sent| sent.are_trusted(|origin| listener.names(origin))) {
+            if !listener.trusted_proxies.is_empty() && !self.addresses.proxies.contains_key(&via) {
+                credentials.drop_other_headers();
+            }
             self.logins.credentials.insert(slot, credentials);
         }
     }

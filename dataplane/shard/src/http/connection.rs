@@ -275,7 +275,7 @@ impl<F: Frontends> Serving<'_, F> {
         let Some(id) = self.open_transport(slot, kind, opening) else {
             return self.refuse_with(slot, Problem::Unavailable, true);
         };
-        self.sessions.router.cx.clients.keep_credentials(Slot(id.slot), credentials);
+        self.sessions.router.cx.clients.keep_credentials(Slot(id.slot), slot, credentials);
         let transport = self.sessions.conn(Slot(id.slot));
         transport.origin = transport.origin.for_page(self.state.connection(slot).is_foreign_page);
         self.answer(slot, "200 OK", media_type(Serializer::Json), http::opened(opening, id).as_bytes());

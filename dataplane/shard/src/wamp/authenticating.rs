@@ -69,6 +69,7 @@ pub(super) fn begin_login(
         channel_binding,
         authextra: (extra.bytes().len() <= AUTHEXTRA_BYTES_MAX)
             .then(|| extra.to_owned().to_bytes(Serializer::MsgPack)),
+        may_move: true,
         ..*sessions.hello(slot, session, tls)
     };
     hello.client.credentials = sessions.router.cx.clients.take_credentials(slot);
