@@ -3,6 +3,7 @@
 # have, each alone and all of them mixed; then those two, Wampy.js, xconn, xconn-core, swampyer, battler-wamp and wampproto in all
 # pairs: on one node, and on two that compress; and what their sessions last through: being idle, a restart of the node, many large
 # results; and logins by every method. Then MQTT: paho, MQTT.js, rumqttc and mosquitto's commands in all pairs and with Autobahn.
+# And labgrid, an application of Crossbar.io, with an imported configuration.
 # Prints `N passed, N failed, N skipped`; non-zero when anything failed.
 #
 # SIGNALBOX_BIN names the executable; without it, it is built. The clients are installed below target/interop.
@@ -68,6 +69,14 @@ elif python3 -m venv --clear "$work/venv" &&
 else
     say "skipped Autobahn|Python: it cannot be installed"
 fi
+
+labgrid=
+if [ -n "$python" ] && ! cmp -s "$suites/labgrid/requirements.txt" "$work/labgrid/installed.txt"; then
+    rm -rf "$work/labgrid"
+    "$python" -m pip install --quiet --disable-pip-version-check --no-deps --no-compile --target "$work/labgrid" \
+        -r "$suites/labgrid/requirements.txt" && cp "$suites/labgrid/requirements.txt" "$work/labgrid/installed.txt" || true
+fi
+if [ -f "$work/labgrid/installed.txt" ]; then labgrid=$work/labgrid; else say "skipped labgrid: it cannot be installed"; fi
 
 javascript=()
 if ! command -v node >/dev/null || ! command -v npm >/dev/null; then
@@ -330,6 +339,11 @@ elif [ -n "${WS_URL:-}" ] && [ -n "${RS_URL:-}" ]; then
     run_suites
 elif start_node; then
     run_suites
+    # Last on this node, since it secures the realm. Its modules are compiled once, for all its programs.
+    if [ -n "$labgrid" ]; then
+        suite labgrid env -u PYTHONDONTWRITEBYTECODE PYTHONPATH="$labgrid" \
+            python3 "$suites/labgrid/run.py" "$binary" "$node_folder/config.toml" "$WS_URL"
+    fi
     stop_nodes
     if [ -n "$python" ]; then lasting; fi
     if [ -n "$python" ]; then logins; fi
