@@ -28,9 +28,10 @@ fn a_later_viewer_gets_the_samples_that_an_earlier_one_saw() {
         let (_, sample) = events.next().unwrap();
         sample["cores"].as_array()?.iter().any(|core| core[received].as_u64() > Some(0)).then_some(sample)
     });
-    eventually("the node has a load", || {
+    eventually("the node and its cores have a load", || {
         let load = &events.next().unwrap().1["nodes"][0]["load"];
-        (load["sessions"] == 1 && load["received"].is_number()).then_some(())
+        let cores = load["cores"].as_array()?.iter().filter(|core| core[received].is_number()).count();
+        (load["sessions"] == 1 && load["received"].is_number() && cores == node.setup.shards()).then_some(())
     });
     let (name, history) = Events::open(&node, &node.operator_token()).unwrap().nth(1).unwrap();
     assert!(name == "history" && history.as_array().unwrap().contains(&sample), "{history}");

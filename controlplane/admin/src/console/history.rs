@@ -14,9 +14,11 @@ pub struct History {
 #[derive(Debug, Serialize)]
 pub struct Sample {
     at_ms: u64,
-    /// The values of [`COLUMNS`] for each core.
-    cores: Vec<[Option<u32>; COLUMNS.len()]>,
+    cores: Vec<Row>,
 }
+
+/// The values of [`COLUMNS`] for one core.
+pub type Row = [Option<u32>; COLUMNS.len()];
 
 impl History {
     /// Adds the change since the last call, and drops the oldest sample if there is no room.
@@ -42,21 +44,23 @@ impl History {
 }
 
 /// A core that has not reported since has no rates.
-fn row(old: &Core, new: &Core) -> [Option<u32>; COLUMNS.len()] {
+pub fn row(old: &Core, new: &Core) -> Row {
     let grown = |of: fn(&Core) -> u64| of(new).saturating_sub(of(old)) as f64;
     let ratio = |part: f64, whole: f64| (whole > 0.0).then(|| (part / whole).round() as u32);
     let (micros, crossed) = (grown(Core::at_us), grown(|core| core.crossed));
     let rate = |of| ratio(grown(of) * 1e6, micros);
+    // Other nodes of release 0.1.0 report only sessions, time and messages.
+    let is_whole = |_: &u32| !new.inside.is_empty();
     [
         Some(new.shard as u32),
-        Some(new.cpu),
+        Some(new.cpu).filter(is_whole),
         Some(new.sessions as u32),
-        Some(new.queued_bytes.div_ceil(1_024) as u32),
+        Some(new.queued_bytes.div_ceil(1_024) as u32).filter(is_whole),
         ratio(1e3 * grown(|core| core.busy_us), micros),
         rate(|core| core.received),
         rate(|core| core.sent),
-        ratio(1e3 * crossed, crossed + grown(|core| core.sent)),
-        rate(|core| core.dropped),
+        ratio(1e3 * crossed, crossed + grown(|core| core.sent)).filter(is_whole),
+        rate(|core| core.dropped).filter(is_whole),
         p99_bucket(&old.inside, &new.inside).map(|at| at as u32),
     ]
 }

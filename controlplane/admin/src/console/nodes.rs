@@ -1,13 +1,16 @@
 //! The members of the cluster as `/cluster` has them, each with its load.
 
+use crate::console::history::{Row, row};
 use crate::console::troubles;
 use crate::node::Node;
 use crate::reply::hex;
 use crate::sessions::all_rows;
 use crate::{cluster, coverage};
+use procedures::types::Core;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::timeout;
 use uuid::Uuid;
@@ -20,13 +23,10 @@ pub struct Nodes(BTreeMap<String, Shard>);
 struct Shard {
     /// The epoch of its data plane.
     node: String,
-    sessions: u32,
     draining: bool,
-    busy_us: f64,
-    idle_us: f64,
-    received: f64,
-    sent: f64,
     at_ms: f64,
+    #[serde(flatten)]
+    core: Core,
 }
 
 /// Rates are unknown until a node has answered twice.
@@ -38,6 +38,7 @@ struct Load {
     busy: Option<f64>,
     received: Option<f64>,
     sent: Option<f64>,
+    cores: Vec<Row>,
 }
 
 impl Nodes {
@@ -48,9 +49,11 @@ impl Nodes {
         let own = this.handle.view(|view| {
             let epoch = view.node.data_plane().map(|data| hex(data.epoch.0));
             let not_ready = view.control_plane.ready().err().map(|reason| reason.to_string());
-            (epoch, not_ready, view.profiles.own().tags.clone(), coverage::warnings(view))
+            let clocks = view.control_plane.cluster().clocks();
+            let clocks = clocks.differ().then(|| clocks.to_string());
+            (epoch, not_ready, clocks, view.profiles.own().tags.clone(), coverage::warnings(view))
         });
-        let (epoch, not_ready, tags, gaps) = own.await?;
+        let (epoch, not_ready, clocks, tags, gaps) = own.await?;
         let mut nodes = json!(cluster.nodes);
         if !cluster.configured {
             nodes = json!([{
@@ -68,8 +71,13 @@ impl Nodes {
             node["load"] = json!(node["data_epoch"].as_str().and_then(|epoch| loads.get(epoch)));
         }
         let (core, warnings) = (cluster.consensus, [this.reload.warnings(), gaps].concat());
+        let pending = this.reload.pending();
+        let pending: BTreeSet<_> = pending.data.into_iter().chain(pending.control).map(|it| it.key).collect();
         Some(json!({
             "nodes": nodes,
+            "clocks": clocks,
+            "store_failed": this.store.stats().poisoned.load(Relaxed),
+            "needs_restart": pending,
             "not_ready": not_ready,
             "warnings": warnings,
             "consensus": core,
@@ -78,18 +86,23 @@ impl Nodes {
     }
 
     /// The loads since the last look, by the epochs of the data planes.
-    fn advance(&mut self, shards: BTreeMap<String, Shard>) -> BTreeMap<String, Load> {
+    fn advance(&mut self, mut shards: BTreeMap<String, Shard>) -> BTreeMap<String, Load> {
         let mut loads = BTreeMap::<_, Load>::new();
-        for (key, new) in &shards {
+        for (key, new) in &mut shards {
+            // The key is `EPOCH-SHARD`.
+            new.core.shard = key.rsplit('-').next().and_then(|shard| shard.parse().ok()).unwrap_or(0);
+            let old = self.0.get(key).filter(|old| old.at_ms < new.at_ms);
             let load = loads.entry(new.node.clone()).or_default();
-            load.sessions += u64::from(new.sessions);
+            load.sessions += new.core.sessions;
             load.draining |= new.draining;
-            let Some(old) = self.0.get(key).filter(|old| old.at_ms < new.at_ms) else { continue };
-            let (seconds, busy_us) = ((new.at_ms - old.at_ms) / 1e3, new.busy_us - old.busy_us);
-            let busy = 1e3 * busy_us / (busy_us + new.idle_us - old.idle_us).max(1.0);
+            load.cores.push(row(old.map_or(&new.core, |old| &old.core), &new.core));
+            let Some(old) = old else { continue };
+            let grown = |of: fn(&Core) -> u64| of(&new.core).saturating_sub(of(&old.core)) as f64;
+            let seconds = (new.at_ms - old.at_ms) / 1e3;
+            let busy = 1e3 * grown(|core| core.busy_us) / grown(Core::at_us).max(1.0);
             load.busy = Some(busy.max(load.busy.unwrap_or(0.0)));
-            *load.received.get_or_insert(0.0) += (new.received - old.received) / seconds;
-            *load.sent.get_or_insert(0.0) += (new.sent - old.sent) / seconds;
+            *load.received.get_or_insert(0.0) += grown(|core| core.received) / seconds;
+            *load.sent.get_or_insert(0.0) += grown(|core| core.sent) / seconds;
         }
         self.0 = shards;
         loads

@@ -1,4 +1,4 @@
-//! The troubles of partitions and their queues, which the console shows above the nodes.
+//! The troubles of partitions and their queues, which the console shows in its overview.
 
 use drivers::io::inbox::{InboxHandle, Report};
 use partitions::Health;
@@ -6,7 +6,7 @@ use serde::Serialize;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The page words them; see `partitions.js`.
+/// The page words them; see `assets/cluster/troubles.js`.
 #[derive(Debug, Serialize)]
 pub struct Troubles {
     /// Partitions of the cluster.
