@@ -5,6 +5,8 @@ use crate::answer::{Failure, fail};
 use crate::console::events::{self, Console};
 use crate::console::page;
 use crate::first::FirstAdmin;
+use crate::messages::client::TestClient;
+use crate::messages::watch;
 use crate::node::Node;
 use crate::openapi::{self, JSON};
 use crate::orders::Orders;
@@ -35,6 +37,7 @@ pub struct Parts {
     pub gate: Gate,
     pub first: FirstAdmin,
     pub console: Arc<Console>,
+    pub test_client: TestClient,
     /// Held while a security file is loaded.
     pub loading: Arc<Mutex<()>>,
 }
@@ -91,7 +94,7 @@ async fn serve(
 }
 
 async fn dispatch(
-    Parts { node, orders, gate, first, console, loading }: &Parts,
+    Parts { node, orders, gate, first, console, test_client, loading }: &Parts,
     endpoint: E,
     (asker, client): (Asker, Client),
     headers: HeaderMap,
@@ -105,9 +108,15 @@ async fn dispatch(
         E::ShowMetrics(..) => return pages::metrics(node).await,
         E::ShowOpenApi(..) => return Ok(([(CONTENT_TYPE, JSON)], openapi::DOCUMENT.as_str()).into_response()),
         E::GetAsset(it, _) => return page::asset(&it.version, &it.file),
+        E::GetFolderAsset(it, _) => return page::asset(&it.version, &format!("{}/{}", it.folder, it.file)),
         E::FollowEvents(..) => {
             return events::follow(Arc::clone(console), gate.clone(), asker, client, headers);
         }
+        E::TestSubscribe(it, _) => {
+            return Ok(watch::subscribe(test_client, gate.clone(), (asker, client, headers), it).await?);
+        }
+        E::TestPublish(_, to) => to.encode(test_client.publish(&asker, &read_body(body).await?).await?),
+        E::TestInvoke(_, to) => to.encode(test_client.call(&asker, &read_body(body).await?).await?),
         E::ShowStatus(_, to) => to.encode(pages::status(node).await?),
         E::ShowCores(_, to) => to.encode(node.handle.view(cores::report).await.ok_or(Stopping)?),
         E::ReloadConfig(_, to) => to.encode(changes::reload(node.reload.clone(), &asker).await?),

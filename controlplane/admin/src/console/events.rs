@@ -102,10 +102,15 @@ pub fn follow(
             () = viewer.closed() => {}
         }
     });
+    Ok(respond(queued, permit))
+}
+
+/// A stream of events that holds `permit` while it lasts.
+pub fn respond(queued: mpsc::Receiver<Bytes>, permit: OwnedSemaphorePermit) -> Response {
     // Without the last header, nginx would hold events back.
     let headers =
         [("content-type", "text/event-stream"), ("cache-control", "no-store"), ("x-accel-buffering", "no")];
-    Ok((headers, Body::new(Stream { queued, _permit: permit })).into_response())
+    (headers, Body::new(Stream { queued, _permit: permit })).into_response()
 }
 
 /// Returns when the viewer lags.
@@ -134,7 +139,7 @@ async fn watch_token(
 }
 
 /// JSON has no raw line breaks, so no text in it can begin another event.
-fn event(name: &str, data: &impl Serialize) -> Bytes {
+pub fn event(name: &str, data: &impl Serialize) -> Bytes {
     let data = serde_json::to_string(data).expect("all keys are texts");
     format!("event: {name}\ndata: {data}\n\n").into()
 }
@@ -160,6 +165,6 @@ impl hyper::body::Body for Stream {
 const STREAMS_MAX: usize = 32;
 /// Events that may wait for one viewer.
 const EVENTS_MAX: usize = 16;
-const TOKEN_PERIOD: Duration = Duration::from_secs(4);
+pub const TOKEN_PERIOD: Duration = Duration::from_secs(4);
 /// Shorter than the life of a connection; the page reconnects.
-const STREAM_LIFE: Duration = Duration::from_secs(280);
+pub const STREAM_LIFE: Duration = Duration::from_secs(280);

@@ -2,10 +2,11 @@
 
 use crate::arguments::{Field, Procedure};
 use crate::declaration::Need::{Change, Nothing, Operator, Read, ReadRealm};
-use crate::declaration::Section::{Administrators, Apis, Cluster, Console, Node, Realms};
+use crate::declaration::Section::{Administrators, Apis, Cluster, Console, Messages, Node, Realms};
 use crate::declaration::{Declaration, Service, endpoint};
 use crate::kinds::{Given, Limit, Search};
 use crate::page::Page;
+use crate::table::node::Topics;
 use crate::types::{self, *};
 use serde_json::Value;
 
@@ -51,8 +52,22 @@ procedures! {
     UploadApi(#[body] text: String as Object) -> Raw<ApiSummary>
         = endpoint(Apis, "POST /api_specs", "Load an API");
 
+    TestPublish(#[body] message: Value as TestPublication) -> TestPublished
+        = endpoint(Messages, "POST /client/publish", "Publish as the test client");
+    TestInvoke(#[body] call: Value as TestCall) -> TestResult
+        = endpoint(Messages, "POST /client/call", "Call as the test client");
+    TestSubscribe() {
+        realm: String,
+        topics: Topics,
+        retained: Option<bool> = "Begin with the retained messages",
+    } -> String = endpoint(Messages, "GET /client/subscribe", "Subscribe as the test client")
+        .answers_as("text/event-stream");
+
     GetAsset(version: String, file: String) -> String
         = endpoint(Console, "GET /console/assets/{version}/{file}", "Get a file of the console")
+        .needs(Nothing).answers_as("*/*");
+    GetFolderAsset(version: String, folder: String, file: String) -> String
+        = endpoint(Console, "GET /console/assets/{version}/{folder}/{file}", "Get a file in a folder")
         .needs(Nothing).answers_as("*/*");
     FollowEvents() -> String = endpoint(Console, "GET /console/events", "Follow cores and nodes")
         .answers_as("text/event-stream");
