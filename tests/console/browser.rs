@@ -1,16 +1,17 @@
 //! Chromium uses the console of three nodes, behind nginx as a load balancer under `/signalbox/`.
 //!
-//! `browser.js` drives the page. It prints a line when it wants a node killed or started.
+//! `tasks.js` drives the page. It prints a line when it wants something done to clients or nodes.
 
-use crate::console::stored::{LISTENER, persistent_client};
+use crate::console::partitions::{healthy_cluster, kill};
+use codec::mqtt::{Qos, Version};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use testkit::cluster::{Cluster, free_ports};
+use testkit::cluster::free_ports;
 use testkit::console::{ask, new_token, operate};
-use testkit::{Client, Node, Wire, eventually};
+use testkit::{Client, Node, Wire, eventually, mqtt};
 
 const HOSTILE: &str = "<img src=x onerror=alert(1)>";
 const PASSWORD: &str = "correct horse battery";
@@ -25,16 +26,17 @@ impl Drop for Running {
 }
 
 #[test]
-fn an_operator_finds_and_ends_a_session_and_sees_a_node_die_and_return() {
+fn operators_do_their_daily_tasks_in_a_browser() {
     let modules = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("interop/js/node_modules");
     let tools = (["node", "chromium", "nginx"].map(program), modules.join("playwright-core").exists());
     let ([Some(javascript), Some(chromium), Some(nginx)], true) = tools else {
         let needs = "node, chromium, nginx and `tests/interop/run.sh install`";
         return writeln!(std::io::stderr(), "skipped the console in a browser: it needs {needs}").unwrap();
     };
-    let mut cluster = Cluster::start(3, LISTENER);
-    drop(persistent_client(&cluster.nodes[2], HOSTILE));
-    let _crowd: Vec<_> = (0..12).map(|at| Client::join(&cluster.nodes[at % 3], Wire::PLAIN)).collect();
+    let mut cluster = healthy_cluster();
+    subscribe_and_leave(&cluster.nodes[2]);
+    // More than one page of the list.
+    let mut crowd: Vec<_> = (0..22).map(|at| Client::join(&cluster.nodes[at % 3], Wire::PLAIN)).collect();
     let mut victim = hostile_client(&cluster.nodes[2]);
     let tokens = [
         json!({"name": "ann"}),
@@ -51,17 +53,16 @@ fn an_operator_finds_and_ends_a_session_and_sees_a_node_die_and_return() {
     let (_balancer, url) = balance(&nginx, folder.path(), &cluster.nodes[..2]);
     let scene = json!({"url": url, "chromium": chromium, "tokens": tokens, "hostile": HOSTILE, "session": victim.session});
     let mut command = Command::new(javascript);
-    command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/console/browser.js"));
+    command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/console/tasks.js"));
     command.env("NODE_PATH", modules).env("SCENE", scene.to_string()).stdout(Stdio::piped());
     let mut driver = Running(command.spawn().unwrap());
     for line in BufReader::new(driver.0.stdout.take().unwrap()).lines() {
         match line.unwrap().as_str() {
             "send a message" => _ = victim.register("cart.<b>traced</b>"),
-            "kill a node" => {
-                assert_eq!(victim.recv()[0], 6, "the ended session got GOODBYE");
-                cluster.nodes[2].kill_control();
-                cluster.nodes[2].kill_data();
-            }
+            "publish" => crowd[2].publish("plant.line1.temp", &json!([HOSTILE])),
+            "expect GOODBYE" => assert_eq!(victim.recv()[0], 6),
+            "flap" => flap(&cluster.nodes[0]),
+            "kill a node" => kill(&mut cluster.nodes[2]),
             "start it again" => cluster.nodes[2].start_control(),
             other => panic!("the driver says: {other}"),
         }
@@ -76,6 +77,24 @@ fn an_operator_finds_and_ends_a_session_and_sees_a_node_die_and_return() {
         1
     );
     assert!(!tokens.iter().any(|token| logs.contains(token)));
+}
+
+/// Leaves a stored session whose queue takes what is published to `q/#`.
+fn subscribe_and_leave(node: &Node) {
+    let connect = mqtt::persistent(Version::V311, HOSTILE);
+    let (mut client, _) = mqtt::Client::connect_with(mqtt_address(node), connect);
+    assert!(!client.subscribe("q/#", Qos::One).is_error());
+}
+
+fn flap(node: &Node) {
+    let address = mqtt_address(node);
+    (0..16).for_each(|_| drop(mqtt::Client::connect(&address, Version::V311, "pump-7")));
+}
+
+fn mqtt_address(node: &Node) -> String {
+    let status = node.status();
+    let mut listeners = status["data_plane"]["listeners"].as_array().unwrap().iter();
+    listeners.find(|it| it["transport"] == "mqtt").unwrap()["address"].as_str().unwrap().to_owned()
 }
 
 /// A session with markup in its names, and a refused login with control characters too.

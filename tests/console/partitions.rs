@@ -1,11 +1,7 @@
-//! The console shows the partitions and their troubles.
+//! The console's events count the troubles of partitions.
 
-use crate::console::browser::{Running, program};
 use crate::console::stored::{LISTENER, persistent_client};
 use serde_json::{Value, json};
-use std::io::{BufRead, BufReader, Write};
-use std::path::Path;
-use std::process::{Command, Stdio};
 use testkit::cluster::Cluster;
 use testkit::console::{Events, operate};
 use testkit::{Node, eventually};
@@ -31,34 +27,8 @@ fn events_count_degraded_and_unavailable_partitions() {
     await_counts(0, COUNT);
 }
 
-/// `partitions.js` drives the page. It prints a line when it wants something done to the cluster.
-#[test]
-fn an_operator_sees_partitions_lose_their_majority() {
-    let modules = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("interop/js/node_modules");
-    let tools = (["node", "chromium"].map(program), modules.join("playwright-core").exists());
-    let ([Some(javascript), Some(chromium)], true) = tools else {
-        let needs = "node, chromium and `tests/interop/run.sh install`";
-        return writeln!(std::io::stderr(), "skipped partitions in a browser: it needs {needs}").unwrap();
-    };
-    let mut cluster = healthy_cluster();
-    let url = format!("http://{}/", cluster.nodes[0].admin().unwrap());
-    let scene = json!({"url": url, "chromium": chromium, "token": cluster.nodes[0].operator_token()});
-    let mut command = Command::new(javascript);
-    command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/console/partitions.js"));
-    command.env("NODE_PATH", modules).env("SCENE", scene.to_string()).stdout(Stdio::piped());
-    let mut driver = Running(command.spawn().unwrap());
-    for line in BufReader::new(driver.0.stdout.take().unwrap()).lines() {
-        match line.unwrap().as_str() {
-            "pause the balancer" => _ = operate(&cluster.nodes[0], "POST /partitions/pause", &json!({})),
-            "kill a node" => kill(&mut cluster.nodes[2]),
-            "kill another" => kill(&mut cluster.nodes[1]),
-            other => panic!("the driver says: {other}"),
-        }
-    }
-    assert!(driver.0.wait().unwrap().success());
-}
-
-fn healthy_cluster() -> Cluster {
+/// Three nodes, each with a replica of every partition.
+pub fn healthy_cluster() -> Cluster {
     let cluster = Cluster::start(3, &format!("{LISTENER}\n[partitions]\ncount = {COUNT}"));
     drop(persistent_client(&cluster.nodes[0], "meter"));
     eventually("each partition has three voters", || {
@@ -72,10 +42,9 @@ fn healthy_cluster() -> Cluster {
     cluster
 }
 
-fn kill(node: &mut Node) {
+pub fn kill(node: &mut Node) {
     node.kill_control();
     node.kill_data();
 }
 
-/// More than one page of the list.
-const COUNT: usize = 12;
+const COUNT: usize = 2;

@@ -29,8 +29,11 @@ export async function get(path, terms = {}) {
 }
 
 export async function call(name, args, kwargs = {}) {
-  const body = JSON.stringify({ procedure: `signalbox.${name}`, args, kwargs });
-  return (await request("call", { method: "POST", body })).json();
+  return post("call", { procedure: `signalbox.${name}`, args, kwargs });
+}
+
+export async function post(path, body) {
+  return (await request(path, { method: "POST", body: JSON.stringify(body) })).json();
 }
 
 async function request(path, options, token = keptToken()) {
@@ -48,21 +51,20 @@ async function request(path, options, token = keptToken()) {
 /** Calls `handlers[name]` for each server-sent event, and `lost` between streams. A hidden tab has no stream. */
 export async function follow(handlers, lost) {
   for (;;) {
-    if (!document.hidden) await readEvents(handlers).catch(lost);
+    if (!document.hidden) await readEvents("console/events", handlers, () => !document.hidden).catch(lost);
     await new Promise((resume) => setTimeout(resume, RETRY_MS));
   }
 }
 
 // EventSource cannot send a header, and a token in the address would reach the logs of proxies.
-async function readEvents(handlers) {
-  const stream = new AbortController();
+export async function readEvents(path, handlers, isWanted, stream = new AbortController()) {
   const watch = () => setTimeout(() => stream.abort(), SILENCE_MS);
   let watchdog = watch();
   try {
-    const response = await request("console/events", { signal: stream.signal });
+    const response = await request(path, { signal: stream.signal });
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
     let rest = "";
-    while (!document.hidden) {
+    while (isWanted()) {
       const { value, done } = await reader.read();
       if (done) return;
       clearTimeout(watchdog);
