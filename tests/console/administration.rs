@@ -94,30 +94,18 @@ fn tokens_and_lists_cover_the_cluster() {
     }
 }
 
+/// Each list is longer than its largest page.
 #[test]
 fn lists_are_paged_and_filtered() {
-    long_lists(2_000, 150);
-}
-
-#[test]
-#[ignore = "slow without optimization"]
-fn very_long_lists_are_paged_and_filtered() {
-    long_lists(50_000, 10_000);
-}
-
-fn long_lists(users: usize, registrations: usize) {
+    let (users, registrations) = (2_000_usize, 150_usize);
     let node = Node::start();
     let endpoint = Endpoint::of(&node);
     let user = |n| {
         let groups = if n == 1_500 { vec!["night"] } else { vec![] };
         json!({ "username": format!("{n:05}"), "enabled": n != 1_700, "groups": groups })
     };
-    for users in (0..users).map(user).collect::<Vec<_>>().chunks(2_000) {
-        endpoint.done(
-            "POST /security",
-            json!([{ "uri": "big", "groups": [{ "name": "night" }], "users": users }]),
-        );
-    }
+    let all: Vec<_> = (0..users).map(user).collect();
+    endpoint.done("POST /security", json!([{ "uri": "big", "groups": [{ "name": "night" }], "users": all }]));
     let names = |query| column(&endpoint.get(&format!("/realms/big/users?{query}")), "username").join(" ");
     assert_eq!(names("limit=99999").split(' ').count(), 1_000);
     assert_eq!(names("limit=2&after=01233"), "01234 01235");
