@@ -1,18 +1,57 @@
-//! The names and dates in a certificate (X.509, RFC 5280). Nothing here verifies it.
+//! The names and dates in a certificate (X.509, RFC 5280), and which of them a realm uses. Nothing here
+//! verifies it.
 
+use base::labels;
+use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
 use x509_parser::nom::Parser;
 use x509_parser::oid_registry::OID_X509_EXT_SUBJECT_ALT_NAME;
 use x509_parser::prelude::{
-    ASN1Time, FromDer, GeneralName, SubjectAlternativeName, X509Certificate, X509CertificateParser,
+    ASN1Time, FromDer, GeneralName, SubjectAlternativeName, X509Certificate, X509CertificateParser, X509Name,
 };
 
 /// Most names of one certificate.
 const NAMES_MAX: usize = 64;
 
+/// How clients with a certificate log in to a realm that does not store their user.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Certificates {
+    pub groups: Vec<String>,
+    pub name_from: NameField,
+    /// The common name of the authority that must have signed them; empty: any that the listener trusts.
+    pub issuer: String,
+    /// An MQTT client that logs in with a certificate must use its name as the client id.
+    pub bind_client_id: bool,
+}
+
+labels! {
+    /// The common name of the subject, or a kind of its alternative names.
+    #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    pub enum NameField {
+        #[default]
+        CommonName = "common_name",
+        Dns = "dns",
+        Email = "email",
+        Uri = "uri",
+    }
+}
+
+/// The first name of this kind.
+pub fn name(certificate: &[u8], field: NameField) -> Option<String> {
+    find_names(certificate)?.into_iter().find(|(kind, _)| *kind == field).map(|(_, name)| name)
+}
+
+/// The common name of the authority that has signed it.
+pub fn issuer(certificate: &[u8]) -> Option<String> {
+    let certificate = parse(certificate)?;
+    common_names(certificate.issuer()).first().map(|name| (*name).to_owned())
+}
+
 /// The common name of the subject, then its alternative names that are text. Nothing if it is no certificate.
 pub fn names(certificate: &[u8]) -> Vec<String> {
-    find_names(certificate).unwrap_or_default()
+    find_names(certificate).unwrap_or_default().into_iter().map(|(_, name)| name).collect()
 }
 
 /// When a certificate is valid, in milliseconds since 1970-01-01 UTC. Earlier dates count as 0.
@@ -27,19 +66,26 @@ fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
     Some(X509CertificateParser::new().with_deep_parse_extensions(false).parse(der).ok()?.1)
 }
 
-fn find_names(der: &[u8]) -> Option<Vec<String>> {
+fn common_names<'a>(of: &'a X509Name<'_>) -> Vec<&'a str> {
+    of.iter_common_name().filter_map(|name| str::from_utf8(name.as_slice()).ok()).collect()
+}
+
+fn find_names(der: &[u8]) -> Option<Vec<(NameField, String)>> {
     let certificate = parse(der)?;
-    let common = certificate.subject().iter_common_name();
-    let mut names: Vec<_> = common.filter_map(|name| str::from_utf8(name.as_slice()).ok()).collect();
+    let common = common_names(certificate.subject()).into_iter();
+    let mut names: Vec<_> = common.map(|name| (NameField::CommonName, name)).collect();
     for extension in certificate.iter_extensions().filter(|it| it.oid == OID_X509_EXT_SUBJECT_ALT_NAME) {
         for name in SubjectAlternativeName::from_der(extension.value).ok()?.1.general_names {
-            if let GeneralName::RFC822Name(text) | GeneralName::DNSName(text) | GeneralName::URI(text) = name
-            {
-                names.push(text);
-            }
+            names.push(match name {
+                GeneralName::DNSName(text) => (NameField::Dns, text),
+                GeneralName::RFC822Name(text) => (NameField::Email, text),
+                GeneralName::URI(text) => (NameField::Uri, text),
+                _ => continue,
+            });
         }
     }
-    Some(names.into_iter().filter(|name| !name.is_empty()).take(NAMES_MAX).map(str::to_owned).collect())
+    let names = names.into_iter().filter(|(_, name)| !name.is_empty()).take(NAMES_MAX);
+    Some(names.map(|(field, name)| (field, name.to_owned())).collect())
 }
 
 #[cfg(test)]

@@ -1,10 +1,12 @@
 //! The parts of a realm's security.
 
+use super::certificate::Certificates;
 use super::credential::Credential;
 use super::dynamic_auth::{Authenticator, Authorizer};
 use super::method::Method;
 use super::network::Network;
 use super::permission::PermissionSet;
+use super::wamp_options::WampOptions;
 use base::ids::Match;
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +31,11 @@ pub struct RealmSecurity {
     pub authenticator: Option<Authenticator>,
     pub authorizer: Option<Authorizer>,
     pub limits: RealmLimits,
+    /// Set if certificates log in without a stored user.
+    pub certificates: Option<Certificates>,
+    /// A subscription by pattern needs no grant that covers it, and gets only what is granted.
+    pub wide_subscriptions: bool,
+    pub wamp: WampOptions,
 }
 
 /// Limits of a realm on each node; 0 is no limit.
@@ -117,7 +124,8 @@ pub enum Roles {
     Named(Vec<String>),
 }
 
-/// URIs. A prefix is one of the string, as in subscriptions; the empty prefix is every URI.
+/// URIs. A prefix is one of the string, as in subscriptions; the empty prefix is every URI. A wildcard
+/// may end like the pattern of an MQTT filter. Components may be [placeholders](super::placeholder).
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct Resource {
     #[serde(rename = "match", default)]

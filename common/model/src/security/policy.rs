@@ -7,18 +7,24 @@
 //! their sorted roles, so it takes as long with ten grants as with ten thousand. The index is a
 //! stack of layers, so a changed policy shares nearly all of it with the one before.
 //!
+//! Rules with placeholders are not looked up there. Each session gets those of its roles, with its names
+//! filled in.
+//!
 //! Invariants: access is denied by default; a denial overrides every grant.
 
+pub mod builtin;
+mod cover;
 mod layer;
 
 use super::object::{RealmSecurity, Resource};
 use super::permission::{Permission, PermissionSet};
+use super::placeholder::Names;
 use super::rule::{self, Rule};
 use crate::rules::ANONYMOUS;
 use base::ids::Match;
 use base::pattern::{literal_head, overlap};
-use base::uri::{OPEN_END, matches, split_end};
-use layer::{Denial, Denials, EVERYBODY, Entry, Held, Layer};
+use base::uri::{CLOSED_END, OPEN_END, matches, split_end};
+use layer::{Denial, Denials, EVERYBODY, Entry, Held, Layer, Personal};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -28,21 +34,34 @@ pub struct Policy {
     index: Arc<Index>,
 }
 
-/// The permissions of one user. They are equal for all users with the same [`Access::roles`].
+/// The permissions of one session.
 #[derive(Clone, Default, Debug)]
 pub struct Access {
     index: Arc<Index>,
     /// Ascending, each as [`in_full`] or [`denials_only`].
     roles: Box<[u32]>,
+    /// The rules of these roles that have placeholders, filled.
+    personal: Box<[Personal]>,
 }
 
 /// Whether a subscription or registration by pattern is allowed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Coverage {
     None,
+    /// No grant covers the subscription, but the realm accepts it for the URIs that are granted.
+    Wider,
     /// Some URIs of the pattern are denied.
     Part,
     Whole,
+}
+
+impl Coverage {
+    /// A subscriber that `takes_share` of the events gets them in place of others. It needs a grant for its
+    /// pattern, or it would be chosen for events that it may not read, and they would be lost.
+    #[must_use]
+    pub fn for_subscriber(self, takes_share: bool) -> Self {
+        if takes_share && self == Self::Wider { Self::None } else { self }
+    }
 }
 
 #[derive(Default, Debug)]
@@ -73,6 +92,13 @@ impl Policy {
     pub fn of_rules(security: Arc<RealmSecurity>, rules: impl Iterator<Item = Rule>) -> Self {
         let layers = vec![Arc::new(Layer::new(rules, &[]))];
         Self { index: Arc::new(Index { groups: places_of_groups(&security), security, layers }) }
+    }
+
+    /// A policy with the same settings and only these rules. Those of one role and resource add up.
+    #[must_use]
+    pub fn with_rules(&self, rules: impl Iterator<Item = Rule>) -> Self {
+        let (security, groups) = (self.index.security.clone(), self.index.groups.clone());
+        Self { index: Arc::new(Index { security, groups, layers: vec![Arc::new(Layer::new(rules, &[]))] }) }
     }
 
     /// A policy with other `settings`, whose grants are ignored, and with `rules` in place of those of their
@@ -107,16 +133,23 @@ impl Policy {
         all
     }
 
+    /// Whether a member of `groups`, which need not be stored, has one of these roles; `all` is any.
+    pub fn has_any_role(&self, groups: &[String], roles: &[String]) -> bool {
+        let all = self.all_groups(groups);
+        roles.iter().any(|role| role == "all" || all.contains(role) || groups.contains(role))
+    }
+
     /// The permissions of a user with this name and these groups (see [`Policy::all_groups`]). A user with
     /// the same name as a group gets none of its grants, because names may come from another issuer's tokens.
     pub fn access(&self, user: &str, groups: &BTreeSet<String>) -> Access {
-        self.access_within(user, groups, &BTreeSet::new())
+        self.access_within(Names { user, client_id: "" }, groups, &BTreeSet::new())
     }
 
     /// As [`Policy::access`], for a user who acts for only some of its groups. The denials of `all` its
     /// groups still apply, so choosing a role cannot avoid a denial.
-    pub fn access_within(&self, user: &str, groups: &BTreeSet<String>, all: &BTreeSet<String>) -> Access {
-        let is_own = |user: &&str| *user != ANONYMOUS && !self.index.groups.contains_key(*user);
+    pub fn access_within(&self, own: Names<'_>, groups: &BTreeSet<String>, all: &BTreeSet<String>) -> Access {
+        let user = if own.user == ANONYMOUS { "" } else { own.user };
+        let is_own = |user: &&str| !self.index.groups.contains_key(*user);
         let number = |name: &str| layer::role(&self.index.layers, name);
         let names = groups.iter().map(String::as_str).chain(Some(user).filter(is_own));
         let mut roles: Vec<u32> = names.filter_map(number).map(in_full).collect();
@@ -124,7 +157,8 @@ impl Policy {
         roles.push(in_full(EVERYBODY));
         roles.sort_unstable();
         roles.dedup();
-        Access { index: self.index.clone(), roles: roles.into() }
+        let personal = self.index.personal(&roles, Names { user, ..own });
+        Access { index: self.index.clone(), roles: roles.into(), personal }
     }
 }
 
@@ -133,6 +167,30 @@ impl Index {
     #[inline]
     fn stack(&self) -> impl Iterator<Item = (&Layer, &[Arc<Layer>])> {
         self.layers.iter().enumerate().map(|(at, layer)| (&**layer, &self.layers[at + 1..]))
+    }
+
+    /// Fills the placeholders in the rules of these roles. Where the names do not fit, a grant gives nothing
+    /// and a denial holds for all names.
+    fn personal(&self, roles: &[u32], names: Names<'_>) -> Box<[Personal]> {
+        let (none, mut all) = (PermissionSet::default(), Vec::new());
+        for (layer, newer) in self.stack() {
+            for &role in roles {
+                for rule in layer.personal.get(&(role >> 1)).into_iter().flatten() {
+                    if layer::has_rule(newer, role >> 1, &rule.resource) {
+                        continue;
+                    }
+                    let (resource, granted) = match rule.resource.filled(names) {
+                        Some(own) if role == in_full(role >> 1) => (own, rule.granted),
+                        Some(own) => (own, none),
+                        None => (rule.resource.for_any_name(), none),
+                    };
+                    if granted != none || rule.denied != none {
+                        all.push(Personal { resource, granted, denied: rule.denied });
+                    }
+                }
+            }
+        }
+        all.into()
     }
 }
 
@@ -144,6 +202,11 @@ impl Access {
     /// Numbers of those of the user's roles that have grants. They mean the same within one policy only.
     pub fn roles(&self) -> &[u32] {
         &self.roles
+    }
+
+    /// Whether it depends on the session's names. All others are equal if their [`Access::roles`] are.
+    pub fn is_personal(&self) -> bool {
+        !self.personal.is_empty()
     }
 
     /// Whether the user may do this with this URI.
@@ -161,12 +224,18 @@ impl Access {
                 is_denied |= denied.has(permission);
             });
         }
+        for rule in self.personal.iter().filter(|rule| rule.resource.matches(uri)) {
+            // A placeholder names no URI exactly.
+            is_granted |= rule.granted.has(permission) && counts(Match::Wildcard, &rule.resource.uri);
+            is_denied |= rule.denied.has(permission);
+        }
         is_granted && !is_denied
     }
 
     /// Whether the user is denied this, whatever is granted.
     pub fn denies(&self, permission: Permission, uri: &str) -> bool {
-        let mut is_denied = false;
+        let mut is_denied =
+            self.personal.iter().any(|it| it.denied.has(permission) && it.resource.matches(uri));
         for (layer, newer) in self.index.stack() {
             layer
                 .resources
@@ -181,6 +250,22 @@ impl Access {
         self.coverage_if(false, permission, policy, pattern)
     }
 
+    /// As [`Access::coverage`], in a realm that may accept subscriptions that are wider than the grants.
+    pub fn coverage_or_wider(&self, permission: Permission, policy: Match, pattern: &str) -> Coverage {
+        let may_be_wider = permission == Permission::Subscribe && self.index.security.wide_subscriptions;
+        match self.coverage(permission, policy, pattern) {
+            Coverage::None if may_be_wider && self.leaves_open(permission, policy, pattern) => {
+                Coverage::Wider
+            }
+            coverage => coverage,
+        }
+    }
+
+    /// Whether no denial covers a pattern.
+    pub fn leaves_open(&self, permission: Permission, policy: Match, pattern: &str) -> bool {
+        self.coverage_if(true, permission, policy, pattern) != Coverage::None
+    }
+
     /// As [`Access::coverage`]. `is_granted`: something else than a grant allows it, so only denials count.
     pub fn coverage_if(
         &self,
@@ -192,12 +277,19 @@ impl Access {
         // The filter `a/#` is decided by the URIs below `a`, so the prefix `a.` grants or denies it.
         let (parent, end) = if policy == Match::Wildcard { split_end(pattern) } else { (pattern, None) };
         let is_open = end == Some(OPEN_END) && !parent.contains('#');
-        let lacks_parent =
-            is_open && self.coverage_if(is_granted, permission, policy, parent) == Coverage::None;
+        let lacks_parent = is_open && {
+            let parent = format!("{parent}.{CLOSED_END}");
+            let parent = if cover::begins_with_wildcard(&parent) { &parent } else { split_end(&parent).0 };
+            self.coverage_if(is_granted, permission, policy, parent) == Coverage::None
+        };
         let below = is_open.then(|| format!("{parent}..{OPEN_END}"));
-        let mut is_denied = false;
+        let (wanted, mut is_denied) = ((policy, below.as_deref().unwrap_or(pattern)), false);
+        for rule in self.personal.iter().filter(|rule| cover::covers(&rule.resource, wanted)) {
+            is_granted |= rule.granted.has(permission);
+            is_denied |= rule.denied.has(permission);
+        }
         for (layer, newer) in self.index.stack() {
-            layer.resources.for_each_cover(policy, below.as_deref().unwrap_or(pattern), |entry| {
+            layer.for_each_cover(wanted, |entry| {
                 let (granted, denied) = self.own(entry, newer);
                 is_granted |= granted.has(permission);
                 is_denied |= denied.has(permission);
@@ -243,6 +335,12 @@ impl Access {
     /// Whether a denial forbids some URIs of a pattern, none of which covers it.
     fn is_cut(&self, permission: Permission, pattern: (Match, &str)) -> bool {
         let head = literal_head(pattern.0, pattern.1);
+        let is_cut_by = |Personal { resource, denied, .. }: &Personal| {
+            denied.has(permission) && overlap((resource.policy, &resource.uri), pattern)
+        };
+        if self.personal.iter().any(is_cut_by) {
+            return true;
+        }
         self.index.stack().any(|(layer, newer)| {
             self.roles.iter().map(|role| role >> 1).any(|role| {
                 let Some(Denials { literal, wildcard }) = layer.denials.get(&role) else { return false };

@@ -1,11 +1,13 @@
 //! An immutable index of rules. A policy is a stack of them, in which a rule hides those of its role and
 //! resource in older layers.
 
+use super::cover;
 use crate::security::object::Resource;
 use crate::security::permission::PermissionSet;
 use crate::security::rule::Rule;
 use base::ids::Match;
 use base::pattern::PatternMap;
+use base::uri::split_end;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
@@ -18,7 +20,19 @@ pub(super) struct Layer {
     pub resources: PatternMap<Entry>,
     /// The denials of each role.
     pub denials: HashMap<u32, Denials>,
+    /// The rules of each role that have placeholders. Only here do they match anything.
+    pub personal: HashMap<u32, Vec<Personal>>,
+    /// Some of the resources end like MQTT filters.
+    has_filters: bool,
     rules_count: usize,
+}
+
+/// A rule with placeholders, or that rule for one session.
+#[derive(Clone, Debug)]
+pub(super) struct Personal {
+    pub resource: Resource,
+    pub granted: PermissionSet,
+    pub denied: PermissionSet,
 }
 
 /// A resource with the permissions of each role on it.
@@ -70,6 +84,15 @@ impl Layer {
         layer.resources.retain(|policy, _, Entry { resource, held }| {
             merge(held);
             layer.rules_count += held.len();
+            if resource.has_placeholders() {
+                for held in held.iter_mut() {
+                    let [granted, denied] = [&mut held.granted, &mut held.denied].map(std::mem::take);
+                    let rule = Personal { resource: resource.clone(), granted, denied };
+                    layer.personal.entry(held.role).or_default().push(rule);
+                }
+                return true;
+            }
+            layer.has_filters |= policy == Match::Wildcard && split_end(&resource.uri).1.is_some();
             for held in held.iter().filter(|held| held.denied != PermissionSet::default()) {
                 let denials = layer.denials.entry(held.role).or_default();
                 let list =
@@ -84,6 +107,18 @@ impl Layer {
         layer
     }
 
+    /// Calls `found` for the entries that include all URIs of a pattern, perhaps more than once.
+    pub fn for_each_cover(&self, pattern: (Match, &str), mut found: impl FnMut(&Entry)) {
+        self.resources.for_each_cover(pattern.0, pattern.1, &mut found);
+        if self.has_filters && pattern.0 != Match::Exact {
+            self.resources.for_each_match(cover::stem(pattern), |_, _, entry| {
+                if cover::covers(&entry.resource, pattern) {
+                    found(entry);
+                }
+            });
+        }
+    }
+
     fn add_role(&mut self, name: String, older: &[Arc<Self>]) -> u32 {
         *self.roles.entry(name).or_insert_with_key(|name| {
             role(older, name).unwrap_or_else(|| {
@@ -95,9 +130,12 @@ impl Layer {
 
     fn rules(&self) -> impl Iterator<Item = Rule> {
         let names: HashMap<_, _> = self.roles.iter().map(|(name, role)| (*role, name)).collect();
-        let entries = self.resources.iter().map(|(_, _, entry)| entry);
-        let all = entries.flat_map(|entry| entry.held.iter().map(move |held| (&entry.resource, held)));
-        all.map(move |(resource, &Held { role, granted, denied })| {
+        let entries = self.resources.iter().map(|(_, _, it)| it).filter(|it| !it.resource.has_placeholders());
+        let plain = entries.flat_map(|entry| entry.held.iter().map(move |held| (&entry.resource, *held)));
+        let personal = self.personal.iter().flat_map(|(&role, rules)| {
+            rules.iter().map(move |it| (&it.resource, Held { role, granted: it.granted, denied: it.denied }))
+        });
+        plain.chain(personal).map(move |(resource, Held { role, granted, denied })| {
             let role = names.get(&role).map(|name| (*name).clone());
             Rule { role, resource: resource.clone(), granted, denied }
         })

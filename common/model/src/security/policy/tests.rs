@@ -263,3 +263,63 @@ fn changes_share_the_large_layer_and_leave_few_others() {
         );
     }
 }
+
+fn subscribing(written: &str, denies: bool) -> Rule {
+    let resource = Resource::read(Match::Wildcard, written).unwrap();
+    Rule::new(None, resource, PermissionSet::of([Permission::Subscribe]), denies)
+}
+
+#[test]
+fn placeholders_are_filled_for_each_session_and_follow_changes() {
+    let rules = vec![subscribing("d.${client_id}.#", false), subscribing("d.${user}.secret", true)];
+    let mut policy = Policy::default().changed(None, rules);
+    let may = |policy: &Policy, user, client_id, uri| {
+        let access = policy.access_within(Names { user, client_id }, &BTreeSet::new(), &BTreeSet::new());
+        access.allows(Permission::Subscribe, uri)
+    };
+    // Layers are merged on the way.
+    for n in 0..40 {
+        policy = policy.changed(None, vec![subscribing(&format!("other{n}"), false)]);
+        assert!(may(&policy, "a", "a", "d.a.x") && !may(&policy, "a", "a", "d.ab.x"));
+        assert!(!may(&policy, "a", "a", "d.a.secret") && may(&policy, "b", "a", "d.a.secret"));
+        assert!(!may(&policy, "a/b", "a", "d.a.secret") && !may(&policy, ANONYMOUS, "a", "d.a.secret"));
+        assert!(!may(&policy, "a", "", "d.a.x") && !may(&policy, "a", "", "d.#client_id.x"));
+    }
+    let revoked = Rule { granted: PermissionSet::default(), ..subscribing("d.${client_id}.#", false) };
+    assert!(!may(&policy.changed(None, vec![revoked]), "a", "a", "d.a.x"));
+}
+
+#[test]
+fn a_filter_covers_the_patterns_within_it() {
+    use Match::{Prefix, Wildcard};
+    for (granted, policy, pattern, is_covered) in [
+        ("a.#", Wildcard, "a.#", true),
+        ("a.#", Wildcard, "a..c", true),
+        ("a.#", Wildcard, "a.b.#", true),
+        ("a.#", Prefix, "a.b", true),
+        ("a.#", Prefix, "a", false),
+        ("a.#", Wildcard, "#", false),
+        ("a..c.#", Wildcard, "a.b.c.", true),
+        ("a..c.#", Wildcard, "a.b.#", false),
+        ("a.", Wildcard, "a.#", false),
+        ("#", Wildcard, "#", true),
+        ("#", Wildcard, ".b.#0", true),
+        ("#", Wildcard, ".b", false),
+        ("#", Wildcard, "$SYS.#", false),
+        ("#", Prefix, "", false),
+        ("#", Prefix, "wamp.", false),
+        (".b.#0", Wildcard, ".b.#0", true),
+        (".b.#0", Wildcard, ".b.#", false),
+    ] {
+        for written in [granted.to_owned(), granted.replacen('a', "${user}", 1)] {
+            let rules = vec![subscribing(&written, false)];
+            let access = Policy::default().changed(None, rules).access("a", &BTreeSet::new());
+            let expected = if is_covered { Coverage::Whole } else { Coverage::None };
+            assert_eq!(
+                access.coverage(Permission::Subscribe, policy, pattern),
+                expected,
+                "{written} {pattern}"
+            );
+        }
+    }
+}

@@ -3,15 +3,18 @@
 //! A grant for every URI is meant for an application. So it does not let anybody end other sessions or
 //! administer the realm: that takes a grant which names these procedures.
 
+use super::{Access, Policy};
+use crate::coordination::{Procedure, TOPICS};
+use crate::security::permission::Permission;
 use base::ids::Match;
-use model::coordination::{Procedure, TOPICS};
-use model::security::{Access, Permission};
+use base::limits::URI_BYTES_MAX;
+use base::uri::{SYSTEM, is_system, matches, order_name};
 
 /// The two names of the administration, each with the other one.
 const ADMINISTRATION: [(&str, &str); 2] = [("signalbox.", "bondy."), ("bondy.", "signalbox.")];
 
 /// Whether a meta procedure changes other sessions.
-pub(crate) fn is_control(procedure: &str) -> bool {
+pub fn is_control(procedure: &str) -> bool {
     matches!(
         procedure,
         "wamp.session.kill"
@@ -33,10 +36,30 @@ fn is_own(procedure: &str) -> bool {
     )
 }
 
-pub(super) fn allows(access: &Access, permission: Permission, uri: &str) -> bool {
+impl Policy {
+    /// Whether the authorizer may allow this. Control of other sessions, administration and the deciding
+    /// procedures themselves take a grant.
+    pub fn may_approve(&self, permission: Permission, policy: Match, uri: &str) -> bool {
+        let security = self.security();
+        let authenticator = security.authenticator.iter().map(|it| &it.callback);
+        let mut auth_callbacks = authenticator.chain(security.authorizer.iter().map(|it| &it.callback));
+        let is_reserved = matches!(permission, Permission::Call | Permission::Register)
+            && (is_control(uri)
+                || order_name(uri).is_some()
+                || auth_callbacks
+                    .any(|it| it.realm == security.realm && matches(uri, policy, &it.procedure)));
+        !is_reserved && uri.len() <= URI_BYTES_MAX
+    }
+}
+
+/// Whether a session may do this with one URI, which may be the router's.
+pub fn allows(access: &Access, permission: Permission, uri: &str) -> bool {
     // A session gets only its own events on these topics.
     if permission == Permission::Subscribe && TOPICS.contains(&uri) {
         return !access.denies(permission, uri);
+    }
+    if permission == Permission::Subscribe && is_system(uri) {
+        return access.allows_by(permission, uri, |_, resource| resource.starts_with(SYSTEM));
     }
     if permission != Permission::Call {
         return access.allows(permission, uri);
@@ -62,7 +85,7 @@ pub(super) fn allows(access: &Access, permission: Permission, uri: &str) -> bool
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::security::{Grant, PermissionSet, Policy, RealmSecurity, Resource, Roles};
+    use crate::security::{Grant, PermissionSet, RealmSecurity, Resource, Roles};
     use std::collections::BTreeSet;
     use std::sync::Arc;
 
