@@ -15,6 +15,10 @@ const COMMANDS: &[(&str, &str)] = &[
     ("api-remove", "DELETE /api_specs/{id}"),
     ("api-show", "GET /api_specs/{id}"),
     ("backup-create", "POST /backups"),
+    ("ban-add", "POST /realms/{realm}/bans"),
+    ("ban-flapping", "GET /console/flapping"),
+    ("ban-list", "GET /realms/{realm}/bans"),
+    ("ban-remove", "DELETE /realms/{realm}/bans"),
     ("cluster-conflicts", "GET /cluster/conflicts"),
     ("cluster-forget", "POST /cluster/forget/{node}"),
     ("cluster-join", "POST /cluster/join"),
@@ -26,6 +30,8 @@ const COMMANDS: &[(&str, &str)] = &[
     ("consensus-status", "GET /consensus"),
     ("consensus-transfer", "POST /consensus/transfer"),
     ("grant-add", "POST /realms/{realm}/grants"),
+    ("import-crossbar import-mosquitto", "POST /security"),
+    ("grant-check", "GET /realms/{realm}/users/{user}/decision"),
     ("grant-list", "GET /realms/{realm}/grants"),
     ("grant-remove", "PUT /realms/{realm}/grants"),
     ("group-add", "POST /realms/{realm}/groups"),
@@ -54,11 +60,15 @@ const COMMANDS: &[(&str, &str)] = &[
     ("realm-authenticator realm-authorizer realm-limits realm-secure", "PUT /realms/{realm}/security"),
     ("realm-clear-decisions", "DELETE /realms/{realm}/decisions"),
     ("realm-list", "GET /realms"),
+    ("realm-certificates realm-wide-subscriptions", "PUT /realms/{realm}/security"),
     ("realm-load", "POST /security"),
     ("realm-remove", "DELETE /realms/{realm}"),
     ("realm-show", "GET /realms/{realm}/security"),
     ("reload tls-reload", "POST /reload"),
     ("restart-data", "POST /restart/data"),
+    ("retained-get", "GET /realms/{realm}/retained/message"),
+    ("retained-list", "GET /realms/{realm}/retained"),
+    ("retained-remove", "DELETE /realms/{realm}/retained"),
     ("session-group-list", "GET /realms/{realm}/session_groups"),
     ("session-group-members", "GET /realms/{realm}/session_groups/{name}"),
     ("session-kill", "DELETE /realms/{realm}/sessions"),
@@ -91,7 +101,10 @@ const COMMANDS: &[(&str, &str)] = &[
 
 /// Commands that do not talk to a running node.
 const LOCAL: &str = "api-check backup-restore backup-verify bridge completions config-check config-default \
-                     control data manual run store-reset version";
+                     context-add context-list context-remove context-show context-use control data manual \
+                     run store-reset version";
+/// Commands that are clients of a listener.
+const CLIENTS: &str = "call pub reply sub";
 
 #[test]
 fn public_validators_accept_the_document() {
@@ -117,7 +130,7 @@ fn every_command_has_a_route() {
         let command = name.trim_start_matches("signalbox-").trim_end_matches(".1");
         let is_in = |names: &str| names.split(' ').any(|name| name == command);
         let is_served = COMMANDS.iter().any(|(names, route)| is_in(names) && routes.contains(*route));
-        assert!(is_served || is_in(LOCAL), "{command} has no route");
+        assert!(is_served || is_in(LOCAL) || is_in(CLIENTS), "{command} has no route");
     }
 }
 
@@ -158,6 +171,10 @@ fn bodies_and_answers_fit_their_schemas() {
     endpoint.done("POST /realms/a/tickets/revoke", ticket.clone());
     assert_eq!(endpoint.done("POST /realms/a/tickets/verify", ticket)["valid"], false);
     assert_eq!(endpoint.get("/realms/a/users/ann/authorized?permission=wamp.call&uri=a.b"), true);
+    assert_eq!(
+        endpoint.get("/realms/a/users/ann/decision?permission=wamp.call&uri=a.b")["verdict"],
+        "allowed"
+    );
 
     for (request, operation) in endpoint.operations() {
         let realm = if operation["tags"][0] == "Sessions" { "realm1" } else { "a" };
@@ -169,6 +186,9 @@ fn bodies_and_answers_fit_their_schemas() {
         let is_json = operation["responses"]["200"]["content"]["application/json"].is_object();
         // tests/coordination/operators.rs checks these on a node with a Raft group.
         let needs_consensus = operation["tags"][0] == "Coordination";
+        // These need one of two parameters. They are checked above and in messages.rs.
+        let lacks_input =
+            lacks_input || request.ends_with("/decision") || request.ends_with("/retained/message");
         if request.starts_with("GET") && is_json && !needs_consensus && !lacks_input {
             endpoint.done(&format!("{request}?{}", least_query(operation)), json!(null));
         }

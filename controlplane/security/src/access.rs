@@ -7,6 +7,7 @@ use crate::refusal::Refusal;
 use crate::roles::find_role;
 use crate::source::{StoredSource, parse_network};
 use crate::users;
+use codec::topics::Space;
 use model::security::{Permission, PermissionSet, folded};
 use procedures::Page;
 use procedures::table::{Authorize, SourceDelete, SourceGet, SourceMatch};
@@ -83,9 +84,14 @@ pub fn match_sources(draft: &Draft<'_>, it: SourceMatch) -> Result<Vec<Source>, 
     Ok(found.into_iter().map(StoredSource::show).collect())
 }
 
+/// How the topics of a realm map to URIs.
+pub fn space_of(draft: &Draft<'_>, realm: &str) -> Space {
+    draft.catalog.get(realm).map(|entry| entry.config.rules.mqtt().clone()).unwrap_or_default()
+}
+
 /// Adds to what is granted already.
 pub fn put_grants(draft: &mut Draft<'_>, realm: &str, data: Value) -> Result<(), Refusal> {
-    for mut grant in StoredGrant::parse(data)? {
+    for mut grant in StoredGrant::parse(data, &space_of(draft, realm))? {
         if grant.resource.uri == STAR {
             return Err(Refusal::invalid_value(
                 "uri \"*\" does not go with this match; write \"any\" for all URIs",
@@ -111,7 +117,7 @@ pub fn put_grants(draft: &mut Draft<'_>, realm: &str, data: Value) -> Result<(),
 /// Takes permissions away, as they were granted: the same role, resource and `deny`.
 pub fn revoke_grant(draft: &mut Draft<'_>, data: Value) -> Result<(), Refusal> {
     let (realm, mut has_any) = (draft.realm, false);
-    for mut wanted in StoredGrant::parse(data)? {
+    for mut wanted in StoredGrant::parse(data, &space_of(draft, realm))? {
         // The role may be gone.
         wanted.role = find_role(draft, realm, &wanted.role).unwrap_or(wanted.role);
         let name = wanted.name();

@@ -4,6 +4,7 @@
 //! Realms inherit from their prototype, and the users of an SSO realm count in the realms that are linked to
 //! it.
 
+use crate::ban::Bans;
 use crate::grant::StoredGrant;
 use crate::group;
 use crate::index::Index;
@@ -18,8 +19,8 @@ use crate::user::StoredUser;
 use base::binary::RecordError;
 use model::security::order::ADMIN_REALM;
 use model::security::{
-    Access, AuthCallback, Authenticator, Authorizer, Group, Method, PermissionSet, Policy, RealmLimits,
-    RealmSecurity, Resource, Rule, User, VerifyingKey, folded, rule,
+    Access, AuthCallback, Authenticator, Authorizer, Certificates, Group, Method, Policy, RealmLimits,
+    RealmSecurity, Resource, Rule, User, VerifyingKey, WampOptions, folded, rule,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -35,6 +36,8 @@ pub struct Directory {
     /// The last good keys of issuers; this node has fetched them.
     fetched: BTreeMap<KeySource, Vec<VerifyingKey>>,
     apis: Apis,
+    /// They are not among the [`Members`], so that a ban does not make its realm one with logins.
+    bans: Bans,
 }
 
 /// The objects of one realm, by name.
@@ -138,6 +141,15 @@ impl Directory {
     pub fn clear(&mut self) {
         self.realms.clear();
         self.apis.clear();
+        self.bans = Bans::default();
+    }
+
+    pub(crate) fn bans(&self) -> &Bans {
+        &self.bans
+    }
+
+    pub(crate) fn bans_mut(&mut self) -> &mut Bans {
+        &mut self.bans
     }
 
     pub fn apis(&self) -> &Apis {
@@ -230,8 +242,22 @@ impl Directory {
     pub fn methods(&self, realm: &str) -> Vec<Method> {
         self.inherited(realm, |settings| settings.methods.clone()).unwrap_or_else(|| {
             let jwt = (!self.issuers(realm).is_empty()).then_some(Method::Jwt);
-            METHODS.into_iter().chain(jwt).collect()
+            let tls = self.certificates(realm).map(|_| Method::Tls);
+            tls.into_iter().chain(METHODS).chain(jwt).collect()
         })
+    }
+
+    /// The administrators' realm admits only stored users.
+    pub fn certificates(&self, realm: &str) -> Option<Certificates> {
+        self.inherited(realm, |settings| settings.certificates.clone()).filter(|_| realm != ADMIN_REALM)
+    }
+
+    pub fn wamp_options(&self, realm: &str) -> WampOptions {
+        self.inherited(realm, |settings| settings.wamp.clone()).unwrap_or_default()
+    }
+
+    pub fn has_wide_subscriptions(&self, realm: &str) -> bool {
+        self.inherited(realm, |settings| settings.wide_subscriptions).unwrap_or(false)
     }
 
     pub fn issuers(&self, realm: &str) -> Vec<Issuer> {
@@ -374,8 +400,7 @@ impl Directory {
 
     /// The rule for a role and resource in a realm, including inherited grants.
     pub fn rule(&self, realm: &str, role: String, resource: Resource) -> Rule {
-        let mut key =
-            StoredGrant { role, resource, denies: true, permissions: PermissionSet(0), meta: String::new() };
+        let mut key = StoredGrant::key(role, resource, true);
         let denial = key.name();
         key.denies = false;
         let names = [key.name(), denial];
@@ -411,7 +436,7 @@ impl Directory {
 
     /// The grants that `select` finds in a realm and its prototype. A group of the realm hides that of the
     /// prototype, and so what this one is allowed.
-    fn grants<'a, I: Iterator<Item = &'a StoredGrant>>(
+    pub fn grants<'a, I: Iterator<Item = &'a StoredGrant>>(
         &'a self,
         realm: &str,
         select: impl Fn(&'a Members) -> I,
@@ -449,6 +474,9 @@ impl Directory {
             authenticator: self.authenticator(realm),
             authorizer: self.authorizer(realm),
             limits: self.limits(realm),
+            certificates: self.certificates(realm),
+            wide_subscriptions: self.has_wide_subscriptions(realm),
+            wamp: self.wamp_options(realm),
         })
     }
 }

@@ -2,7 +2,9 @@
 
 use crate::plan::{Answer, Draft, Interrupt, Later, Plan, Put};
 use crate::refusal::Refusal;
-use crate::{access, api_keys, apis, group, groups, oauth, oidc, realms, roles, ticket, users};
+use crate::{
+    access, api_keys, apis, bans, explain, group, groups, oauth, oidc, realms, roles, ticket, users,
+};
 use model::security::order::Order;
 use procedures::table::{self, ApiAdd, ApiLoad, SecurityProcedure as P};
 use procedures::{Call, Declaration, Rejection, Returns, Service};
@@ -69,11 +71,15 @@ fn handle(procedure: P, draft: &mut Draft<'_>) -> Result<Answer, Interrupt> {
         P::GrantCreate(it, to) => now(to, access::put_grants(draft, realm, it.grant)?),
         P::GrantRevoke(it, to) => now(to, access::revoke_grant(draft, it.grant)?),
         P::Authorize(it, to) => now(to, access::authorize(draft, it)?),
+        P::Explain(it, to) => now(to, explain::explain(draft, &it)?),
         P::SourceList(it, to) => now(to, access::list_sources(draft, &it.page)),
         P::SourceAdd(it, to) => now(to, access::put_sources(draft, realm, it.source)?),
         P::SourceGet(it, to) => now(to, access::get_source(draft, it)?),
         P::SourceDelete(it, to) => now(to, access::delete_source(draft, it)?),
         P::SourceMatch(it, to) => now(to, access::match_sources(draft, it)?),
+        P::BanList(it, to) => now(to, bans::list(draft, &it.page)),
+        P::BanAdd(it, to) => now(to, bans::add(draft, it)?),
+        P::BanRemove(it, to) => now(to, bans::remove(draft, it.who)?),
         P::ApiKeyList(it, to) => now(to, api_keys::list(draft, &it.user)?),
         P::ApiKeyAdd(it, to) => now(to, api_keys::add(draft, &it.user, it.key)?),
         P::ApiKeyDelete(it, to) => now(to, api_keys::delete(draft, &it.user, &it.name)?),

@@ -8,6 +8,7 @@
 //! a message follow each other.
 
 use crate::directory::{Directory, Part, Touched};
+use model::security::ban::Subject;
 use model::security::{Resource, SecurityChange};
 use model::uplink::{Down, ToData};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -17,7 +18,8 @@ use std::time::{Duration, Instant};
 pub struct Feed {
     /// A data plane is linked.
     is_on: bool,
-    /// It understands patches; otherwise a realm is sent whole when anything in it changes.
+    /// It understands patches and placeholders. Otherwise a realm is sent whole when anything in it changes,
+    /// and denials hold for all names.
     knows_patches: bool,
     /// The next part of the complete set; none: all was sent.
     next_of_all: Option<Step>,
@@ -38,6 +40,7 @@ struct Batch {
     realms: BTreeMap<String, Changed>,
     users: BTreeMap<String, BTreeSet<String>>,
     apis: BTreeSet<String>,
+    bans: BTreeMap<String, BTreeSet<Subject>>,
     is_open: bool,
 }
 
@@ -58,6 +61,11 @@ enum Step {
     },
     /// The users of a realm after this one.
     Users {
+        realm: String,
+        after: String,
+    },
+    /// The bans of a realm after this one.
+    Bans {
         realm: String,
         after: String,
     },
@@ -129,6 +137,15 @@ impl Feed {
         }
     }
 
+    /// A data plane that knows no patches knows no bans.
+    pub fn touch_ban(&mut self, now: Instant, realm: &str, subject: &Subject) {
+        if self.is_on && self.knows_patches {
+            self.later.bans.entry(realm.to_owned()).or_default().insert(subject.clone());
+            self.later.is_open = true;
+            self.later_at.get_or_insert(now + JOIN_DELAY);
+        }
+    }
+
     /// The number whose confirmation says that the data plane has all there was until now.
     pub fn mark(&self) -> u64 {
         self.number + u64::from(self.later.is_open)
@@ -188,6 +205,7 @@ impl Feed {
                     }
                     Step::Users { realm: realm.clone(), after: String::new() }
                 }
+                None if self.knows_patches => Step::Bans { realm: String::new(), after: String::new() },
                 None => Step::Api { after: String::new() },
             },
             Step::Users { realm, after } => {
@@ -199,6 +217,17 @@ impl Feed {
                         Step::Users { realm, after }
                     }
                     None => Step::Realm { after: realm },
+                }
+            }
+            Step::Bans { realm, after } => {
+                let page: Vec<_> = directory.bans().after(&realm, &after).take(BANS_MAX).collect();
+                match (page.last(), directory.bans().realm_after(&realm)) {
+                    (Some((after, _)), _) => {
+                        self.put(ban_change(directory, &realm, page.iter().map(|it| it.1.subject.clone())));
+                        Step::Bans { realm, after: (*after).clone() }
+                    }
+                    (None, Some(next)) => Step::Bans { realm: next.clone(), after: String::new() },
+                    (None, None) => Step::Api { after: String::new() },
                 }
             }
             Step::Api { after } => match directory.apis().specs().find(|spec| spec.id > after) {
@@ -213,7 +242,11 @@ impl Feed {
         self.next_of_all = Some(next);
     }
 
-    fn put(&mut self, change: SecurityChange) {
+    fn put(&mut self, mut change: SecurityChange) {
+        if let (SecurityChange::Realm(security), false) = (&mut change, self.knows_patches) {
+            let denied = security.grants.iter_mut().filter(|it| it.denies).flat_map(|it| &mut it.resources);
+            denied.for_each(|resource| *resource = resource.for_any_name());
+        }
         match &change {
             SecurityChange::Realm(security) => _ = self.awaited.remove(&security.realm),
             SecurityChange::RealmGone { realm } => _ = self.awaited.remove(realm),
@@ -250,6 +283,11 @@ impl Batch {
         if let Some(id) = self.apis.pop_first() {
             return Some(api_change(directory, id));
         }
+        if let Some((realm, mut subjects)) = self.bans.pop_first() {
+            let change = ban_change(directory, &realm, std::iter::from_fn(|| subjects.pop_first()));
+            self.bans.extend((!subjects.is_empty()).then_some((realm, subjects)));
+            return Some(change);
+        }
         let mut entry = self.users.first_entry()?;
         let (mut put, mut gone) = (Vec::new(), Vec::new());
         while put.len() + gone.len() < USERS_MAX
@@ -281,6 +319,12 @@ fn realm_change(directory: &Directory, realm: String, changed: Changed) -> Secur
     SecurityChange::Patch { realm, settings, rules }
 }
 
+/// Takes as many subjects as fit a message.
+fn ban_change(directory: &Directory, realm: &str, subjects: impl Iterator<Item = Subject>) -> SecurityChange {
+    let bans = subjects.take(BANS_MAX).map(|subject| directory.bans().in_force(realm, subject)).collect();
+    SecurityChange::Bans { realm: realm.to_owned(), bans }
+}
+
 fn api_change(directory: &Directory, id: String) -> SecurityChange {
     SecurityChange::Api { source: directory.apis().stored().get(&id).map(|api| api.source.clone()), id }
 }
@@ -289,3 +333,5 @@ fn api_change(directory: &Directory, id: String) -> SecurityChange {
 const JOIN_DELAY: Duration = Duration::from_millis(10);
 /// Users of one message.
 const USERS_MAX: usize = 64;
+/// Bans of one message.
+const BANS_MAX: usize = 256;

@@ -3,7 +3,7 @@
 use crate::directory::Members;
 use crate::grant::StoredGrant;
 use crate::source::StoredSource;
-use model::security::{Method, Network, Permission, PermissionSet, Resource, User};
+use model::security::{Method, Network, Permission, Resource, User};
 use procedures::table::{GrantRevoke, GroupDelete, GroupUpdate, SourceDelete, UserDelete, UserUpdate};
 use procedures::{Procedure, Request};
 use serde::{Deserialize, Serialize};
@@ -115,7 +115,7 @@ impl Item {
             Self::Grant(Permit { role, resource, permission })
             | Self::Denial(Permit { role, resource, permission }) => {
                 let grant = json!({
-                    "roles": [role], "permissions": [permission], "uri": resource.uri,
+                    "roles": [role], "permissions": [permission], "uri": resource.written(),
                     "match": resource.policy.name(), "deny": matches!(self, Self::Denial(_)),
                 });
                 GrantRevoke { grant }.in_realm(realm)
@@ -126,8 +126,7 @@ impl Item {
 
 impl Permit {
     fn is_in(&self, members: &Members, denies: bool) -> bool {
-        let (role, resource) = (self.role.clone(), self.resource.clone());
-        let key = StoredGrant { role, resource, denies, permissions: PermissionSet(0), meta: String::new() };
+        let key = StoredGrant::key(self.role.clone(), self.resource.clone(), denies);
         let found = members.grants.get(&key.name()).zip(Permission::named(&self.permission));
         found.is_some_and(|(grant, permission)| grant.permissions.has(permission))
     }
@@ -149,8 +148,8 @@ impl fmt::Display for Item {
 
 impl fmt::Display for Permit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { role, resource: Resource { policy, uri }, permission } = self;
-        write!(f, "{permission} on {uri:?} ({}) for {role}", policy.name())
+        let Self { role, resource, permission } = self;
+        write!(f, "{permission} on {:?} ({}) for {role}", resource.written(), resource.policy.name())
     }
 }
 

@@ -13,10 +13,14 @@ mod access;
 pub mod administrators;
 mod api_keys;
 mod apis;
+mod ban;
+mod bans;
+mod certificates;
 mod data;
 pub mod directory;
 mod dispatch;
 mod dynamic_auth;
+mod explain;
 pub mod feed;
 pub mod files;
 pub mod grant;
@@ -42,6 +46,7 @@ mod source;
 mod ticket;
 pub mod user;
 mod users;
+mod wamp_options;
 
 use crate::directory::{Directory, Part, Touched};
 use crate::feed::Feed;
@@ -140,6 +145,10 @@ impl Security {
             self.feed.touch_api(now, &object.key);
             return self.directory.apis_mut().follow(object);
         }
+        if let Some(name) = ban::Name::of(object) {
+            self.feed.touch_ban(now, name.realm, &name.subject);
+            return self.directory.bans_mut().follow(&name, object);
+        }
         let accounts = revoked::Accounts::before(&self.directory, object);
         let touched = self.directory.follow(object)?;
         self.removed.extend(accounts.barred(&self.directory).map(|(realm, user)| (realm, Some(user))));
@@ -182,6 +191,10 @@ impl Security {
     pub fn reset(&mut self, now: Instant) {
         let gone: Vec<_> = self.directory.iter().map(|(realm, _)| realm.clone()).collect();
         self.directory.apis().specs().for_each(|spec| self.feed.touch_api(now, &spec.id));
+        self.directory
+            .bans()
+            .subjects()
+            .for_each(|(realm, subject)| self.feed.touch_ban(now, realm, subject));
         self.directory.clear();
         self.settings_version += 1;
         gone.into_iter().for_each(|realm| self.feed.touch(now, Touched::realm(realm, Part::Whole)));
@@ -310,6 +323,14 @@ impl Security {
         self.waiting.extend(writes.map(|write| (OrderId(0), write)));
     }
 
+    /// Deletes bans that have ended by `wall_ms`, if it is time to look. Nodes with different `lot`s look at
+    /// different times, so mostly one of them deletes a ban.
+    pub fn sweep_bans(&mut self, now: Instant, lot: u8, wall_ms: impl FnOnce() -> u64) {
+        let period = BAN_SWEEP + BAN_SWEEP * u32::from(lot) / 512;
+        let keys = self.directory.bans_mut().sweep(now, period, wall_ms).into_iter();
+        self.waiting.extend(keys.map(|key| (OrderId(0), Write { kind: ban::KIND, key, bytes: None })));
+    }
+
     /// The next write, if fewer than [`PUTS_MAX`] are under way; [`Security::began`] must follow.
     pub fn take_write(&mut self) -> Option<(OrderId, Write)> {
         if self.puts.len() < PUTS_MAX { self.waiting.pop_front() } else { None }
@@ -417,7 +438,7 @@ impl Security {
 
     /// When [`Security::poll`] must be called at the latest.
     pub fn deadline(&self) -> Option<Instant> {
-        self.look_at
+        self.look_at.into_iter().chain(self.directory.bans().sweep_at()).min()
     }
 
     // The data plane.
@@ -459,6 +480,8 @@ impl Security {
 
 /// The protocol that brought patches of realms.
 const PATCHES_PROTOCOL: u32 = 9;
+/// Least time between two looks for bans that have ended.
+const BAN_SWEEP: Duration = Duration::from_secs(10);
 /// Orders at a time.
 const ORDERS_MAX: usize = 1_024;
 /// Writes under way.

@@ -6,6 +6,7 @@ use crate::directory::Directory;
 use crate::dynamic_auth::{show_authenticator, show_authorizer};
 use crate::plan::{Draft, Later, NOBODY, Put, Write, shown};
 use crate::refusal::Refusal;
+use crate::roles::find_groups;
 use crate::settings::Settings;
 use crate::user::show_meta;
 use crate::{administrators, groups, users};
@@ -72,7 +73,9 @@ fn put(draft: &mut Draft<'_>, uri: &str, mut data: Data, is_new: bool) -> Result
     for name in ["security_status", "public_keys", "private_keys", "encryption_keys", "info"] {
         data.take(name);
     }
-    let is_only_limits = !is_new && data.sets_only("limits", &["authenticator", "authorizer", "issuers"]);
+    let removable = ["authenticator", "authorizer", "issuers", "certificates", "wide_subscriptions"];
+    let is_only_limits = !is_new && data.sets_only(&["limits", "wamp_opts"], &removable);
+    let sets_certificates = data.has("certificates");
     let mut lists =
         ["groups", "users", "sources", "grants"].into_iter().map(|name| data.list(name, LIST_MAX));
     let mut list = || lists.next().expect("four").map(Option::unwrap_or_default);
@@ -85,7 +88,7 @@ fn put(draft: &mut Draft<'_>, uri: &str, mut data: Data, is_new: bool) -> Result
     let is_first = is_new || before.is_none() && draft.members(uri).is_secured;
     settings.change(&mut data, is_first)?;
     data.end()?;
-    put_settings(draft, uri, settings)?;
+    put_settings(draft, uri, settings.clone())?;
     // Groups may name groups that come later in the list.
     let mut groups = std::collections::VecDeque::from_iter(groups.into_iter().enumerate());
     let mut put_off = 0;
@@ -98,6 +101,10 @@ fn put(draft: &mut Draft<'_>, uri: &str, mut data: Data, is_new: bool) -> Result
             Err(refusal) => return Err(refusal.of_entry("groups", at)),
             Ok(_) => put_off = 0,
         }
+    }
+    if let Some(certificates) = settings.certificates.as_mut().filter(|_| sets_certificates) {
+        certificates.groups = find_groups(draft, uri, &certificates.groups)?;
+        draft.put_settings(uri, settings)?;
     }
     for (at, data) in users.into_iter().enumerate() {
         users::put(draft, uri, data, Put::Load).map_err(|refusal| refusal.of_entry("users", at))?;
@@ -121,6 +128,9 @@ fn put_settings(draft: &mut Draft<'_>, uri: &str, settings: Settings) -> Result<
     if uri == ADMIN_REALM && (settings.authenticator.is_some() || settings.authorizer.is_some()) {
         let text = "administrators must get in when no procedure answers, so their realm asks none";
         return Err(Refusal::invalid_value(text));
+    }
+    if uri == ADMIN_REALM && settings.certificates.is_some() {
+        return Err(Refusal::invalid_value("administrators must be stored users"));
     }
     let of = |realm: &str| draft.members(realm).settings.as_ref();
     let is_prototype = |realm: &str| of(realm).is_some_and(|settings| settings.is_prototype);
@@ -182,6 +192,7 @@ pub fn remove(directory: &Directory, realm: &str) -> Vec<Write> {
         .chain(grants(true))
         .chain(members.groups.keys().map(|name| (Kind::Group, key(name))))
         .chain(members.sources.keys().map(|name| (Kind::Source, key(name))))
+        .chain(directory.bans().keys(realm).map(|key| (crate::ban::KIND, key)))
         .chain(members.keys.keys().map(|name| (Kind::SigningKey, key(name))))
         .chain(members.settings.iter().map(|_| (Kind::Security, realm.to_owned())));
     names.map(|(kind, key)| Write { kind, key, bytes: None }).collect()
@@ -245,6 +256,9 @@ pub fn show(directory: &Directory, realm: &str) -> Security {
             username_bytes_min: Some(minimums.username_bytes),
             password_bytes_min: Some(minimums.password_bytes),
         },
+        certificates: directory.certificates(realm).map(|it| json!(it).into()),
+        wide_subscriptions: directory.has_wide_subscriptions(realm),
+        wamp_opts: json!(directory.wamp_options(realm)).into(),
     }
 }
 

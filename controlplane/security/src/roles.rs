@@ -73,7 +73,7 @@ pub fn grants_of(draft: &Draft<'_>, page: &Page, role: Option<(&str, &[String])>
     let is_wanted = |(id, grant): &(&String, &StoredGrant)| {
         id.as_str() > page.after()
             && grant.permissions.0 != 0
-            && (page.finds(&grant.role) || page.finds(&grant.resource.uri))
+            && (page.finds(&grant.role) || page.finds(&grant.resource.written()) || page.finds(&grant.topic))
     };
     let prototype = draft.directory.prototype(draft.realm).map(|(_, members)| members);
     let mut found = Vec::new();

@@ -4,9 +4,11 @@
 //! `is_sso_realm` are there or not. `security`, `connections` and `methods` are there if the realm does not
 //! inherit that setting. Then `open` means that security is off, `connect` that clients may join, and
 //! `method/NAME` holds the method's rank. So of two changes at once the stricter one wins.
-//! `authenticator`, `authorizer`, `issuers`, `oauth2_opts` and `oidc_providers` are JSON; `decisions` and
-//! `limit/NAME` are numbers.
+//! Likewise `subscriptions` is there if the realm says whether they may be `wide`.
+//! `authenticator`, `authorizer`, `certificates`, `issuers`, `oauth2_opts`, `oidc_providers` and `wamp_opts`
+//! are JSON; `decisions` and `limit/NAME` are numbers.
 
+use crate::certificates;
 use crate::data::Data;
 use crate::dynamic_auth::{parse_authenticator, parse_authorizer, show_authenticator, show_authorizer};
 use crate::issuer::Issuer;
@@ -15,8 +17,9 @@ use crate::password::{PASSWORD_BYTES_MAX, PasswordOptions};
 use crate::provider::{Provider, Providers};
 use crate::refusal::Refusal;
 use crate::source::unknown_method;
+use crate::wamp_options;
 use base::limits::URI_BYTES_MAX;
-use model::security::{Authenticator, Authorizer, Method};
+use model::security::{Authenticator, Authorizer, Certificates, Method, WampOptions};
 use serde_json::{Value, json};
 use store::document::{Document, Fields};
 
@@ -36,6 +39,9 @@ pub struct Settings {
     pub passwords: Option<PasswordOptions>,
     pub authenticator: Option<Authenticator>,
     pub authorizer: Option<Authorizer>,
+    pub certificates: Option<Certificates>,
+    pub wide_subscriptions: Option<bool>,
+    pub wamp: Option<WampOptions>,
     pub issuers: Option<Vec<Issuer>>,
     pub oauth: Option<OAuthOptions>,
     /// Never inherited: each has the callback of one realm.
@@ -44,7 +50,7 @@ pub struct Settings {
     pub decisions: u64,
     /// In the order of [`LIMITS`].
     pub limits: [Option<u32>; LIMITS.len()],
-    /// Nothing but limits was ever set, so security is not on by default.
+    /// Nothing but limits and `wamp_opts` was ever set, so security is not on by default.
     pub has_only_limits: bool,
 }
 
@@ -70,6 +76,9 @@ impl Settings {
             passwords: json("password_opts").and_then(|value| PasswordOptions::default().with(value).ok()),
             authenticator: json("authenticator").and_then(|value| parse_authenticator(value).ok()),
             authorizer: json("authorizer").and_then(|value| parse_authorizer(value).ok()),
+            certificates: json("certificates").and_then(|value| certificates::parse(value).ok()),
+            wide_subscriptions: document.has("subscriptions").then(|| document.has("wide")),
+            wamp: json("wamp_opts").and_then(|value| wamp_options::parse(value).ok()),
             issuers: json("issuers").and_then(|value| Issuer::parse_all(value).ok()),
             oauth: json("oauth2_opts").and_then(|value| OAuthOptions::parse(value).ok()),
             providers: json("oidc_providers")
@@ -109,6 +118,10 @@ impl Settings {
             flag("connections", true);
             flag("connect", allows_connections);
         }
+        if let Some(is_wide) = self.wide_subscriptions {
+            flag("subscriptions", true);
+            flag("wide", is_wide);
+        }
         if let Some(methods) = &self.methods {
             flag("methods", true);
             let ranked = methods.iter().enumerate();
@@ -120,6 +133,8 @@ impl Settings {
             ("password_opts", self.passwords.map(|options| json!(options.show()))),
             ("authenticator", self.authenticator.as_ref().map(show_authenticator)),
             ("authorizer", self.authorizer.as_ref().map(show_authorizer)),
+            ("certificates", self.certificates.as_ref().map(|it| json!(it))),
+            ("wamp_opts", self.wamp.as_ref().map(|options| json!(options))),
             ("oauth2_opts", self.oauth.map(|options| json!(options))),
             ("oidc_providers", (!self.providers.is_empty()).then(|| json!(self.providers))),
             ("issuers", self.issuers.as_ref().map(|issuers| issuers.iter().map(Issuer::show).collect())),
@@ -162,6 +177,9 @@ impl Settings {
         if let Some(allows_connections) = data.setting("allow_connections")? {
             self.allows_connections = allows_connections;
         }
+        if let Some(is_wide) = data.setting("wide_subscriptions")? {
+            self.wide_subscriptions = is_wide;
+        }
         if let Some(names) = data.texts("authmethods", Method::ALL.len())? {
             let methods = names.iter().map(|name| Method::named(name).ok_or_else(|| unknown_method(name)));
             let methods = methods.collect::<Result<Vec<_>, _>>()?;
@@ -174,6 +192,8 @@ impl Settings {
         }
         data.replace("authenticator", &mut self.authenticator, parse_authenticator)?;
         data.replace("authorizer", &mut self.authorizer, parse_authorizer)?;
+        data.replace("certificates", &mut self.certificates, certificates::parse)?;
+        data.replace("wamp_opts", &mut self.wamp, wamp_options::parse)?;
         data.replace("issuers", &mut self.issuers, Issuer::parse_all)?;
         data.replace("oauth2_opts", &mut self.oauth, OAuthOptions::parse)?;
         if let Some(wanted) = data.take("oidc_providers") {

@@ -10,6 +10,14 @@ use crate::page::Page;
 use crate::types::*;
 use serde_json::Value;
 
+arguments! {
+    Banned {
+        user: Option<String> = "A name or an alias; give one of user, client_id and address",
+        client_id: Option<String> = "An MQTT client id",
+        address: Option<String> = "An address or a network",
+    }
+}
+
 procedures! {
     SecurityProcedure in Security;
 
@@ -109,6 +117,15 @@ procedures! {
         user: String, permission: String = "For example wamp.call", uri: String = "The procedure or topic"
     ) -> bool = procedure("rbac.authorize", Read)
         .route(Grants, "GET /realms/{realm}/users/{user}/authorized", "Check a permission");
+    Explain(user: String) {
+        permission: String = "For example wamp.publish",
+        uri: Option<String> = "A procedure, topic or pattern",
+        policy: Option<String> = "How the uri is matched: exact, prefix or wildcard",
+        topic: Option<String> = "An MQTT topic or filter, in place of uri",
+        client_id: Option<String> = "The client id of an MQTT client",
+        groups: Option<String> = "The groups of a user that is not stored, separated by commas",
+    } -> Decision = procedure("rbac.explain", Read)
+        .route(Grants, "GET /realms/{realm}/users/{user}/decision", "Find the rule that decides");
 
     SourceList() { page: Page } -> Vec<Source> = procedure("source.list", Read)
         .route(Sources, "GET /realms/{realm}/sources", "List sources");
@@ -121,6 +138,17 @@ procedures! {
         .route(Sources, "DELETE /realms/{realm}/sources", "Remove a source");
     SourceMatch(user: String, address: Option<String>) -> Vec<Source> = procedure("source.match", Read)
         .route(Sources, "GET /realms/{realm}/users/{user}/sources", "Match a user's sources");
+
+    BanList() { page: Page } -> Vec<Ban> = procedure("ban.list", Read)
+        .route(Section::Bans, "GET /realms/{realm}/bans", "List bans");
+    BanAdd() {
+        who: Banned,
+        seconds: Option<u64> = "How long it lasts; an hour by default",
+        reason: Option<String> = "A note for other operators",
+    } -> Ban = procedure("ban.add", Write(Names))
+        .route(Section::Bans, "POST /realms/{realm}/bans", "Add a ban");
+    BanRemove() { who: Banned } = procedure("ban.remove", Write(Names))
+        .route(Section::Bans, "DELETE /realms/{realm}/bans", "Remove a ban");
 
     ApiKeyList(user: String) -> Vec<ApiKey> = procedure("user.api_key.list", Read)
         .route(ApiKeys, "GET /realms/{realm}/users/{user}/api_keys", "List a user's API keys");

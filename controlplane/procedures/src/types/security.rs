@@ -28,6 +28,9 @@ json_types! {
         oauth2_opts: Object,
         oidc_providers: Object,
         limits: Limits,
+        certificates: Option<Object>,
+        wide_subscriptions: bool,
+        wamp_opts: Object,
     }
     enum Switch { Enabled, Disabled }
     #[schemars(extend("required" = []))]
@@ -83,7 +86,30 @@ json_types! {
         meta: Object,
     }
     #[schemars(extend("required" = ["uri"]))]
-    struct Resource: Component { uri: String, #[serde(with = "MatchName")] r#match: Match }
+    struct Resource: Component {
+        uri: String,
+        #[serde(with = "MatchName")] r#match: Match,
+        /// The MQTT topic or filter from which it was made.
+        topic?: String,
+    }
+    /// Whether a user may do something, and why.
+    struct Decision: Component {
+        verdict: Verdict,
+        reason: Ground,
+        text: String,
+        user: String,
+        groups: Vec<String>,
+        resource: Resource,
+        rules: Vec<DecidingRule>,
+    }
+    enum Verdict { Allowed, Partly, Refused, Undecided }
+    struct DecidingRule {
+        grant: Grant,
+        /// The realm itself, or its prototype.
+        realm: String,
+        /// The groups that lead from the user to the role of the grant.
+        through: Vec<String>,
+    }
 
     struct ApiKey { name: String, created: String, expires: Option<String> }
     struct NewApiKey { key: String, #[serde(flatten)] about: ApiKey }
@@ -135,6 +161,21 @@ pub enum Names {
     Named(Vec<String>),
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+pub enum Ground {
+    Grant,
+    Denial,
+    NoGrant,
+    WideSubscription,
+    NotSecured,
+    NoGrantNeeded,
+    Authorizer,
+    Arguments,
+    UserDisabled,
+}
+
 // These only describe documents. The crate `security` reads them key by key, to name the one that is wrong.
 json_types! {
     []
@@ -157,22 +198,31 @@ json_types! {
         oauth2_opts: Option<Object>,
         oidc_providers: Option<Object>,
         limits: Option<Limits>,
+        certificates: Option<Object>,
+        wide_subscriptions: Option<bool>,
+        wamp_opts: Option<Object>,
         users: Vec<UserInput>,
         groups: Vec<GroupInput>,
         sources: Vec<Source>,
         grants: Vec<GrantInput>,
     }
     #[schemars(extend("required" = []))]
-    struct UserInput: Component { #[serde(flatten)] settings: UserSettings, password: Option<String> }
+    struct UserInput: Component {
+        #[serde(flatten)] settings: UserSettings,
+        password: Option<String>,
+        password_hash: Option<String>,
+    }
     struct GroupInput: Component { #[serde(flatten)] group: Option<Group> }
     #[schemars(extend("required" = ["roles", "permissions"]))]
     struct GrantInput: Component {
         roles: Names,
         permissions: Vec<String>,
-        resources: Vec<Resource>,
-        #[serde(flatten)] resource: Resource,
+        resources: Vec<ResourceInput>,
+        #[serde(flatten)] resource: Option<Resource>,
         deny: bool,
         meta: Object,
     }
+    /// Has `uri` or `topic`.
+    struct ResourceInput { #[serde(flatten)] resource: Option<Resource> }
     struct ApiKeyInput { name: String, expires_in?: u32 }
 }
