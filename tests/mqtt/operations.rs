@@ -64,11 +64,11 @@ fn any_node_lists_shows_and_deletes_a_stored_session() {
 fn commands_explain_mqtt_spellings_that_they_do_not_take() {
     let node = node("");
     for (command, succeeds, advice) in [
-        ("grant add all subscribe re/v1.2/secret --deny", true, "`re.v1%2E2.secret`"),
-        ("grant add all subscribe re.+.secret --match wildcard", true, "`re..secret --match wildcard`"),
-        ("grant add all subscribe +/b", true, "`.b --match wildcard`"),
-        ("grant add all subscribe a/ --match prefix", true, "`a. --match prefix`"),
-        ("grant add all subscribe a.#", false, "`a. --match prefix`"),
+        ("grant add all subscribe re/v1.2/secret --deny", true, "`--mqtt`"),
+        ("grant add all subscribe re.+.secret --match wildcard", true, "`--mqtt`"),
+        ("grant add all subscribe a/#", false, "`--mqtt`"),
+        ("grant add all subscribe a/${clientid} --mqtt", false, "${client_id}"),
+        ("grant add all subscribe a.${user} --match prefix", false, "final dot"),
         ("session kill meter", false, "`signalbox session list`"),
     ] {
         let output = node.command(&command.split(' ').collect::<Vec<_>>()).output().unwrap();

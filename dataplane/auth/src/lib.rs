@@ -10,6 +10,8 @@
 //! the same cost, and the same refusal as others with a wrong password. No secret is logged.
 
 mod attempts;
+mod bans;
+mod certificates;
 mod cra;
 pub mod cryptosign;
 mod directory;
@@ -39,13 +41,14 @@ use directory::{Directory, Usual};
 use dynamic::{Principals, Stage};
 use hashing::Progress::{self, Done};
 use hashing::{Costly, Purpose, Verified};
-use identity::{AdmittedUser, Evidence, GroupSource, NAME_BYTES_MAX, role_of};
+use identity::{AdmittedUser, Evidence, GroupSource, Identity, NAME_BYTES_MAX, role_of};
 use model::config::Logins;
 use model::noise::Entropy;
+use model::security::ban::Bans;
 use model::security::credential::{Kdf, hmac_sha256};
 use model::security::object::folded;
 use model::security::token::is_token;
-use model::security::{Credential, Method, RealmSecurity, SecurityChange, User, certificate};
+use model::security::{Credential, Method, RealmSecurity, SecurityChange, User};
 use principal::Salting;
 use scram::{Dialect, Exchange};
 use std::cell::RefCell;
@@ -65,6 +68,7 @@ const WITHOUT_CHALLENGE: [Method; 3] = [Method::Tls, Method::Trust, Method::Anon
 #[derive(Debug)]
 pub struct Auth {
     directory: Directory,
+    bans: Bans,
     settings: Logins,
     attempts: Attempts,
     verified: Verified,
@@ -97,6 +101,7 @@ impl Auth {
         let mut entropy = Entropy::new(seed);
         Self {
             directory: Directory::default(),
+            bans: Bans::default(),
             settings: limits.clone(),
             verified: Verified::new(entropy.draw()),
             attempts: Attempts::new(limits, now),
@@ -122,6 +127,7 @@ impl Auth {
     pub fn request(&mut self, now: Now, request: Request) -> Reaction {
         let Request { shard, conn, step } = request;
         let progress = match step {
+            _ if self.is_banned(now, &step) => Done(Outcome::Refused(Refusal::Banned)),
             Step::Hello(hello) => Done(self.hello(now, *hello)),
             Step::Decided(challenge, decision) => Done(self.decided(now, &challenge, decision)),
             Step::Renew(hello, proof) => Done(self.renew_login(now, &hello, &proof.signature)),
@@ -237,10 +243,13 @@ impl Auth {
             let outcome = is_asked.then(|| self.begin_dynamic(now, &hello, method, random)).flatten()?;
             Some(if is_limited && method != Method::Ticket { LIMITED } else { outcome })
         };
+        let by_certificate =
+            |method| (method == Method::Tls).then(|| self.by_certificate(now, &hello, security)).flatten();
         let outcome = methods
             .filter_map(|method| {
                 by_header(method)
                     .or_else(|| dynamic(method))
+                    .or_else(|| by_certificate(method))
                     .or_else(|| login_start.begin(&hello, method, user.as_ref(), true))
             })
             .chain(others.filter_map(|method| login_start.begin(&hello, method, None, false)))
@@ -290,7 +299,7 @@ impl Auth {
         }
         let is_password = match challenge.method {
             Method::Password => true,
-            Method::Ticket => !is_token(&proof.signature),
+            Method::Ticket => !is_token(&proof.signature) && !requests::is_api_key(&proof.signature),
             _ => false,
         };
         is_password.then(|| Costly::Password(self.credential(challenge)))
@@ -302,6 +311,9 @@ impl Auth {
         let user = self.known_user(challenge);
         let mut authextra = Vec::new();
         let is_right = match (task, method) {
+            (Task::Secret, Method::Ticket) if requests::is_api_key(&proof.signature) => {
+                return self.by_key_as_ticket(now, hello, &proof.signature);
+            }
             (Task::Secret, Method::Jwt | Method::Ticket) => {
                 return self.by_token(now, hello, *method, &proof.signature);
             }
@@ -351,13 +363,13 @@ impl LoginStart<'_> {
         if method == Method::Anonymous {
             let anonymous = ("anonymous", &["anonymous".to_owned()][..]);
             let is_allowed = hello.admits_anonymous && sources::allows(self.security, method, anonymous, ip);
-            let admitted = || Admitted { user: None, authextra: Vec::new() };
+            let options = &self.security.wamp;
+            let is_free = |name: &&str| is_name(name) && self.directory.user(self.security, name).is_none();
+            let authid = hello.authid.as_deref().filter(|_| options.anonymous_authid).filter(is_free);
+            let role = Some(options.anonymous_role.as_str()).filter(|role| !role.is_empty());
+            let anonymous = Identity::named_anonymous(hello.session, authid, role);
+            let admitted = || Admitted { anonymous, ..Admitted::default() };
             return is_allowed.then(|| Outcome::Welcome(Box::new(admitted())));
-        }
-        if method == Method::Tls {
-            let user = self.certified(hello).filter(|_| is_known)?;
-            let is_allowed = sources::allows(self.security, method, (&user.name, &user.groups), ip);
-            return is_allowed.then(|| admit(hello, method, user, Vec::new()));
         }
         let allows = |method| sources::allows(self.security, method, (name, groups), ip);
         let takes_token = matches!(method, Method::Ticket | Method::Jwt)
@@ -388,9 +400,9 @@ impl LoginStart<'_> {
             Method::Jwt => takes_token.then(|| (none(), Task::Secret))?,
             Method::WampCra => self.cra(hello, &password()?)?,
             Method::WampScram | Method::Scram => {
-                let Credential { kdf, salt, .. } = password()?;
+                let (kdf, salt) = password().map(|it| (it.kdf, it.scram_salt()))?;
                 let (exchange, extra) =
-                    Exchange::begin(Dialect::of(method), hello, (kdf, salt.as_bytes()), self.random)?;
+                    Exchange::begin(Dialect::of(method), hello, (kdf, &salt), self.random)?;
                 (extra, Task::Scram(exchange))
             }
             Method::Cryptosign => {
@@ -411,21 +423,10 @@ impl LoginStart<'_> {
     }
 
     fn cra(&self, hello: &Hello, credential: &Credential) -> Option<(OwnedValue, Task)> {
-        let Kdf::Pbkdf2 { iterations } = credential.kdf else { return None };
-        credential.cra_key()?;
-        let salting = Salting { salt: &credential.salt, iterations: iterations.try_into().ok()?, keylen: 32 };
+        let (salt, iterations, keylen) = credential.cra_salting()?;
+        let salting = Salting { salt: &salt, iterations, keylen };
         let (text, extra) = cra::challenge(hello, Some(salting), self.random, self.now.unix_ms);
         Some((extra, Task::WampCra { text }))
-    }
-
-    /// The enabled user that the client's certificate names, which must be the one that HELLO names.
-    fn certified(&self, hello: &Hello) -> Option<User> {
-        let names = certificate::names(hello.client.certificate.as_ref()?);
-        let user = names.iter().find_map(|name| self.directory.user(self.security, name))?;
-        let is_asked = |authid: &String| {
-            self.directory.user(self.security, authid).is_some_and(|asked| asked.name == user.name)
-        };
-        (!user.is_disabled && hello.authid.as_ref().is_none_or(is_asked)).then_some(user)
     }
 }
 
@@ -492,5 +493,5 @@ fn admit(hello: &Hello, method: Method, user: User, mut authextra: Vec<(String, 
         evidence,
         is_stored: true,
     };
-    Outcome::Welcome(Box::new(Admitted { user: Some(user), authextra }))
+    Outcome::Welcome(Box::new(Admitted { user: Some(user), authextra, ..Admitted::default() }))
 }

@@ -32,6 +32,13 @@ impl Login<'_> {
                 allows(method)
                     && security.authenticator.as_ref().is_some_and(|it| it.methods.contains(&method))
             }
+            Evidence::Certificate(_) => {
+                allows(method)
+                    && security
+                        .certificates
+                        .as_ref()
+                        .is_some_and(|it| Evidence::of_certificate(it) == *evidence)
+            }
             _ => allows(method),
         };
         if !is_allowed {
@@ -48,7 +55,7 @@ impl Login<'_> {
     }
 }
 
-/// The part of a realm's security that [`Login::check_realm`] reads.
+/// The part of a realm's security that shards check logins against.
 pub(super) fn login_rules(security: &RealmSecurity) -> RealmSecurity {
     RealmSecurity {
         allows_connections: security.allows_connections,
@@ -57,6 +64,7 @@ pub(super) fn login_rules(security: &RealmSecurity) -> RealmSecurity {
         sources: security.sources.clone(),
         keys: security.keys.clone(),
         authenticator: security.authenticator.clone(),
+        certificates: security.certificates.clone(),
         ..RealmSecurity::default()
     }
 }

@@ -525,14 +525,17 @@ fn a_role_does_not_free_from_what_other_groups_are_denied() {
     for (role, may_call) in [(None, [true, false, true]), (Some("staff"), [true, false, false])] {
         let hello = Hello { authrole: role.map(Into::into), ..hello("joe", Method::Password) };
         let identity = Identity::of_user(admitted(fixture.log_in(hello, PASSWORD)));
-        let of_role = rights.of(&identity).expect("a policy");
+        let of_role = rights.of(&identity, "").expect("a policy");
         let allowed = ["com.desk", "com.safe", "net.a"].map(|uri| of_role.allows(Permission::Call, uri));
         assert_eq!(allowed, may_call, "{role:?}");
     }
     let hello = Hello { authrole: Some("staff".into()), ..hello("joe", Method::Password) };
     let before = Identity::of_user(admitted(fixture.log_in(hello, PASSWORD)));
     let after = before.with_groups(&Arc::from(["staff".to_owned()]));
-    assert!(rights.of(&after).expect("a policy").allows(Permission::Call, "com.safe"), "it has left night");
+    assert!(
+        rights.of(&after, "").expect("a policy").allows(Permission::Call, "com.safe"),
+        "it has left night"
+    );
 }
 
 #[test]

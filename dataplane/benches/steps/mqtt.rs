@@ -22,6 +22,7 @@ pub struct Load {
     pub topics: usize,
     pub bytes: usize,
     pub window: u16,
+    pub is_sampled: bool,
 }
 
 pub const QOS_0: Load = Load {
@@ -31,13 +32,14 @@ pub const QOS_0: Load = Load {
     topics: 1,
     bytes: 16,
     window: u16::MAX,
+    is_sampled: false,
 };
 pub const QOS_1: Load = Load { qos: Qos::One, ..QOS_0 };
 pub const WILD: Load = Load { filter: "com/+/#", ..QOS_0 };
 
 impl Load {
     pub fn step(self, count: usize) -> Step {
-        let mut node = self.node();
+        let mut node = if self.is_sampled { self.node().sampled() } else { self.node() };
         let mut publishes = encode((0..count).map(|n| {
             let topic = format!("com/example/news{}", n % self.topics);
             Packet::Publish(Message {
@@ -86,7 +88,7 @@ impl Load {
     }
 }
 
-fn encode(packets: impl IntoIterator<Item = Packet>) -> Vec<u8> {
+pub fn encode(packets: impl IntoIterator<Item = Packet>) -> Vec<u8> {
     let mut bytes = Vec::new();
     packets.into_iter().for_each(|packet| packet.write(Version::V5, &mut bytes).expect("a valid packet"));
     bytes

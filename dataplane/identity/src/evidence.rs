@@ -1,13 +1,13 @@
 //! The credential behind a login, kept so that a session can end when the credential is revoked.
 
 use model::security::token::{self, Claims};
-use model::security::{Credential, Method, User};
+use model::security::{Certificates, Credential, Method, User};
 use ring::digest;
 
 /// The credential with which a session logged in. Numbers are [fingerprints](fingerprint).
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub enum Evidence {
-    /// A certificate, or an address that is trusted.
+    /// The certificate of a stored user, or an address that is trusted.
     #[default]
     Name,
     Password(u64),
@@ -24,6 +24,8 @@ pub enum Evidence {
         key_id: Option<u64>,
     },
     Authenticator,
+    /// A certificate without a stored user, and the realm's settings that admitted it.
+    Certificate(u64),
 }
 
 /// Why a session ends.
@@ -64,6 +66,10 @@ impl Evidence {
         Self::ApiKey(fingerprint(digest))
     }
 
+    pub fn of_certificate(Certificates { groups, name_from, issuer, .. }: &Certificates) -> Self {
+        Self::Certificate(fingerprint(format!("{groups:?} {} {issuer}", name_from.name())))
+    }
+
     /// That of a verified ticket or token.
     pub fn of_token(text: &str, claims: &Claims) -> Self {
         let key_id = token::key_id(text).map(fingerprint);
@@ -83,6 +89,8 @@ impl Evidence {
             _ if user.is_disabled => return Err(Revocation::User),
             // An authenticator cannot give a session the name of a stored user.
             Self::Authenticator => return Err(Revocation::Method),
+            // From now on the certificate stands for the stored user.
+            Self::Certificate(_) => return Err(Revocation::Method),
             Self::Name | Self::Token { .. } => true,
             Self::Password(own) => user.password.as_ref().is_some_and(|it| of_password(it) == own),
             Self::PublicKey(own) => user.authorized_keys.iter().any(|key| fingerprint(key) == own),

@@ -6,7 +6,7 @@
 use crate::evidence::{Evidence, Revocation};
 use codec::wamp::encode::Field;
 use codec::wamp::{OwnedValue, Serializer};
-use model::security::{Access, Method, Policy, User, folded};
+use model::security::{Access, Method, Names, Policy, User, folded};
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -65,6 +65,9 @@ pub struct Identity {
     pub authrole: Cow<'static, str>,
     /// `None` for anonymous sessions.
     pub user: Option<Box<UserLogin>>,
+    /// The name under which peers see an anonymous session with a name or role of its own. Nobody has checked
+    /// it, so it stays apart from the `authid` that rights, filters and owners go by.
+    pub shown_authid: Option<Box<str>>,
 }
 
 /// The state that only a user's session has. It is separate because most idle sessions are anonymous.
@@ -90,7 +93,27 @@ pub struct UserLogin {
 impl Identity {
     /// The identity of an unauthenticated client, whose authid is derived from the session id.
     pub fn anonymous(session: u64) -> Self {
-        Self { authid: anonymous_authid(session).into(), authrole: ANONYMOUS.into(), user: None }
+        let authid = anonymous_authid(session).into();
+        Self { authid, authrole: ANONYMOUS.into(), user: None, shown_authid: None }
+    }
+
+    /// An anonymous session with another name or role. `None` if it has neither.
+    pub fn named_anonymous(session: u64, authid: Option<&str>, authrole: Option<&str>) -> Option<Self> {
+        let usual = authid.or(authrole).map(|_| Self::anonymous(session))?;
+        let shown_authid = Some(authid.unwrap_or(&usual.authid).into());
+        Some(Self { shown_authid, authrole: authrole.unwrap_or(ANONYMOUS).to_owned().into(), ..usual })
+    }
+
+    /// The authid for peers and people.
+    #[inline]
+    pub fn shown_authid(&self) -> &str {
+        self.shown_authid.as_deref().unwrap_or(&self.authid)
+    }
+
+    /// Whether all that is disclosed about the session follows from its id.
+    #[inline]
+    pub fn is_implied(&self) -> bool {
+        self.user.is_none() && self.shown_authid.is_none()
     }
 
     #[inline]
@@ -106,7 +129,8 @@ impl Identity {
             source: GroupSource::Token,
             ..UserLogin::default()
         };
-        Self { authid: "signalbox-bridge".into(), authrole: BRIDGE.into(), user: Some(Box::new(login)) }
+        let user = Some(Box::new(login));
+        Self { authid: "signalbox-bridge".into(), authrole: BRIDGE.into(), user, shown_authid: None }
     }
 
     pub fn is_bridge(&self) -> bool {
@@ -134,7 +158,8 @@ impl Identity {
             evidence: user.evidence,
             is_stored: user.is_stored,
         };
-        Self { authid: user.authid.into(), authrole: user.authrole.into(), user: Some(Box::new(login)) }
+        let (authid, authrole) = (user.authid.into(), user.authrole.into());
+        Self { authid, authrole, user: Some(Box::new(login)), shown_authid: None }
     }
 
     pub fn name(&self) -> UserName<'_> {
@@ -145,7 +170,9 @@ impl Identity {
     pub fn owner(&self) -> String {
         match &self.user {
             None => String::new(),
-            Some(user) if matches!(user.evidence, Evidence::Token { .. }) => self.authid.to_string(),
+            Some(user) if matches!(user.evidence, Evidence::Token { .. } | Evidence::Certificate(_)) => {
+                self.authid.to_string()
+            }
             Some(_) => folded(&self.authid),
         }
     }
@@ -185,20 +212,19 @@ impl Identity {
     }
 
     /// The session's permissions. Call again when the policy's version changes.
-    pub fn access(&self, policy: &Policy) -> Access {
-        let groups = self.all_groups(policy);
-        match &self.user {
-            Some(user) => policy.access_within(&self.authid, &groups, &policy.all_groups(&user.all_groups)),
-            // An anonymous session's authid is made up and must not be taken for a user's.
-            None => policy.access("", &groups),
-        }
+    pub fn access(&self, policy: &Policy, client_id: &str) -> Access {
+        // An anonymous session's authid is made up or chosen, and must not be taken for a user's.
+        let user = if self.authmethod() == ANONYMOUS { "" } else { &*self.authid };
+        let all = self.user.as_ref().map(|user| policy.all_groups(&user.all_groups)).unwrap_or_default();
+        policy.access_within(Names { user, client_id }, &self.all_groups(policy), &all)
     }
 
     /// Whether the session acts for one of these groups, which need not be stored; `all` is any.
     pub fn has_any_role(&self, policy: &Policy, roles: &[String]) -> bool {
-        let (groups, own) =
-            (self.all_groups(policy), self.user.as_ref().map_or(&[][..], |user| &user.groups));
-        roles.iter().any(|role| role == "all" || groups.contains(role) || own.contains(role))
+        match &self.user {
+            Some(user) => policy.has_any_role(&user.groups, roles),
+            None => policy.has_any_role(&[ANONYMOUS.to_owned()], roles),
+        }
     }
 
     fn all_groups(&self, policy: &Policy) -> BTreeSet<String> {
@@ -213,7 +239,7 @@ impl Identity {
     }
 
     pub fn disclosed(&self, session: u64) -> Disclosed<'_> {
-        Disclosed { session, authid: Cow::Borrowed(&self.authid), authrole: &self.authrole }
+        Disclosed { session, authid: Cow::Borrowed(self.shown_authid()), authrole: &self.authrole }
     }
 
     /// The identity to send with a call; empty for anonymous sessions.
@@ -329,6 +355,7 @@ mod tests {
 
     fn known() -> Identity {
         Identity {
+            shown_authid: None,
             authid: "joe".into(),
             authrole: Cow::Owned("fr\u{f6}ntend".to_owned()),
             user: Some(Box::new(UserLogin { authmethod: "ticket", ..UserLogin::default() })),

@@ -6,7 +6,6 @@
 
 use crate::env::text::shorten;
 use crate::error::{Refused, RouterError};
-use crate::rights::router::is_control;
 use crate::values::extra;
 use base::ids::RouteKind;
 use base::limits::MESSAGE_BYTES_MAX;
@@ -15,6 +14,8 @@ use codec::topics::Space;
 use codec::wamp::{OwnedValue, Payload};
 use model::features::{Feature, FeatureSet};
 use model::rules::{ANONYMOUS, Bound, Bounds, InForce, Rules, Traffic};
+use model::security::policy::builtin::is_control;
+use model::security::{MetaEvents, Permission, PermissionSet, WampOptions};
 use model::snapshot::Anonymous;
 use std::cell::OnceCell;
 use std::rc::Rc;
@@ -28,13 +29,24 @@ pub struct SessionRules {
     pub announced: OnceCell<OwnedValue>,
     /// PUBLISH, CALL, YIELD and ERROR must be checked.
     pub needs_check: bool,
+    /// The kinds of disclosure that its calls and publications get without asking.
+    pub disclosures: PermissionSet,
 }
 
 impl SessionRules {
     fn new(InForce { off, bounds }: InForce) -> Self {
         let payloads = (bounds.get(Bound::Payload) as usize) < MESSAGE_BYTES_MAX;
         let needs_check = off.0 & PLAIN_MESSAGE_FEATURES.0 != 0 || bounds.bounds_uris() || payloads;
-        Self { off, bounds, announced: OnceCell::new(), needs_check }
+        Self { off, bounds, announced: OnceCell::new(), needs_check, disclosures: PermissionSet::default() }
+    }
+
+    fn disclosing(self, wanted: PermissionSet) -> Self {
+        let is_on = |kind: &Permission| match kind {
+            Permission::DiscloseCaller => !self.off.has(Feature::CallerIdentification),
+            _ => !self.off.has(Feature::PublisherIdentification),
+        };
+        let disclosures = PermissionSet::of(wanted.iter().filter(is_on));
+        Self { needs_check: self.needs_check || disclosures.0 != 0, disclosures, ..self }
     }
 
     /// The reason to refuse a topic or procedure of the router because its meta API is switched off.
@@ -87,6 +99,7 @@ pub struct RealmRules {
     anonymous: Anonymous,
     rules: Rules,
     mqtt: Rc<Space>,
+    wamp: WampOptions,
     /// Contains roles with rules of their own, [`ANONYMOUS`], and the empty name for all others.
     of_roles: Vec<(Box<str>, Rc<SessionRules>)>,
 }
@@ -99,6 +112,7 @@ impl Default for RealmRules {
             anonymous: Anonymous::Nobody,
             rules: Rules::default(),
             mqtt: Rc::default(),
+            wamp: WampOptions::default(),
             of_roles: Vec::new(),
         }
     }
@@ -113,8 +127,20 @@ impl RealmRules {
         let version = self.version.checked_add(1).unwrap_or(1);
         let rules = Rules::unpack(packed).expect("rules are checked on arrival");
         let mqtt = Rc::new(rules.mqtt().clone());
-        *self = Self { version, packed: packed.into(), anonymous, rules, mqtt, of_roles: Vec::new() };
+        let wamp = std::mem::take(&mut self.wamp);
+        *self = Self { version, packed: packed.into(), anonymous, rules, mqtt, wamp, of_roles: Vec::new() };
         true
+    }
+
+    pub fn set_options(&mut self, wamp: &WampOptions) {
+        if self.wamp != *wamp {
+            self.wamp.clone_from(wamp);
+            self.renew();
+        }
+    }
+
+    pub(crate) fn has_crossbar_events(&self) -> bool {
+        self.wamp.meta_events == MetaEvents::Crossbar
     }
 
     /// The mapping between topic names and URIs.
@@ -135,11 +161,12 @@ impl RealmRules {
 
     pub fn of_role(&mut self, role: &str, node: impl FnOnce() -> Bounds) -> Rc<SessionRules> {
         let is_named = role == ANONYMOUS || self.rules.roles().iter().any(|rules| rules.name == role);
-        let name = if is_named { role } else { "" };
+        let name = if is_named || self.wamp.names(role) { role } else { "" };
         if let Some((_, known)) = self.of_roles.iter().find(|(known, _)| **known == *name) {
             return known.clone();
         }
-        let made = Rc::new(SessionRules::new(self.rules.of_role(name, self.anonymous, &node())));
+        let made = SessionRules::new(self.rules.of_role(name, self.anonymous, &node()));
+        let made = Rc::new(made.disclosing(self.wamp.disclosures(name)));
         self.of_roles.push((name.into(), made.clone()));
         made
     }

@@ -168,8 +168,7 @@ impl Clients for Conns {
         if !self.has_session(slot) {
             return Coverage::None;
         }
-        let session = self.session(slot);
-        session.renew_rights(realm);
+        let session = self.renew_rights(slot, realm);
         session.rights.as_ref().map_or(Coverage::Whole, |rights| rights.coverage(permission, policy, uri))
     }
 

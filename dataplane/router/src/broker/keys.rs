@@ -33,6 +33,10 @@ impl Keys {
         self.local.is_empty()
     }
 
+    pub fn has(&self, slot: Slot) -> bool {
+        self.local.contains_key(&slot)
+    }
+
     /// Whether a subscriber with this key would exceed the limit.
     pub fn is_full_for(&self, key: u64) -> bool {
         self.counts.len() >= NODE_KEYS_MAX && !self.counts.contains_key(&key)

@@ -55,7 +55,7 @@ impl Table {
             let pattern = (topic.policy, &*topic.uri);
             match cx.coverage(slot, topic.realm, Permission::Subscribe, pattern) {
                 Coverage::None => return false,
-                Coverage::Part => {}
+                Coverage::Part | Coverage::Wider => {}
                 Coverage::Whole => return true,
             }
         }
@@ -150,9 +150,10 @@ impl Broker {
             cx.env.budget.spend(SUBSCRIBER_NS);
             let slot = topic.subscribers[check.left];
             let (subscription, pattern) = (topic.id, (topic.policy, &*topic.uri));
-            match cx.coverage(slot, topic.realm, Permission::Subscribe, pattern) {
+            let takes_share = self.shared.is_member(check.topic) || topic.keys.has(slot);
+            match cx.coverage(slot, topic.realm, Permission::Subscribe, pattern).for_subscriber(takes_share) {
                 Coverage::Whole => _ = topic.partly_denied.remove(&slot),
-                Coverage::Part => _ = topic.partly_denied.insert(slot),
+                Coverage::Part | Coverage::Wider => _ = topic.partly_denied.insert(slot),
                 Coverage::None if self.is_leaving(slot) => {}
                 Coverage::None => _ = self.revoke(cx, slot, subscription, RouterError::NotAuthorized),
             }

@@ -31,6 +31,8 @@ pub struct Subscribe<'a> {
     pub realm: RealmIndex,
     pub policy: Match,
     pub uri: &'a str,
+    /// It may be the pattern of an MQTT filter.
+    pub may_be_filter: bool,
     pub get_retained: bool,
     /// Node key, see [`super::keys`].
     pub node_key: Option<u64>,
@@ -48,11 +50,12 @@ impl Broker {
         request: u64,
         wanted: &Subscribe<'_>,
     ) {
-        let Subscribe { realm, policy, uri, get_retained, node_key, options, shared } = *wanted;
+        let Subscribe { realm, policy, uri, may_be_filter, get_retained, node_key, options, shared } =
+            *wanted;
         let refuse = |cx: &mut Context<_>, error, text: &str| {
             cx.refuse(slot, Request::Subscribe, request, error, text);
         };
-        let is_valid = if options.is_some() { is_valid_filter } else { is_valid_pattern };
+        let is_valid = if may_be_filter { is_valid_filter } else { is_valid_pattern };
         if !is_valid(uri, policy, cx.routes.uri_rule(realm)) {
             let text = format!("{:?} is not a valid {} topic", shorten(uri), policy.name());
             return refuse(cx, RouterError::InvalidUri, &text);
@@ -158,6 +161,7 @@ impl Broker {
         };
         let index = self.table.topics.insert(topic) as u32;
         self.table.ids.insert(id, index);
+        self.add_watcher(cx, index);
         if !cx.env.others().is_empty() {
             self.awaited.insert(token, index);
         }
@@ -260,16 +264,19 @@ impl Broker {
             return cx.refuse(slot, Request::Subscribe, request, RouterError::Unavailable, &text);
         }
         let added = !subscriber.subscriptions.contains_key(&subscription);
-        if added {
+        if added || key.is_some() {
             // The permissions may have changed since the request.
-            match cx.coverage(slot, state.realm, Permission::Subscribe, (state.policy, &state.uri)) {
+            let coverage = cx.coverage(slot, state.realm, Permission::Subscribe, (state.policy, &state.uri));
+            match coverage.for_subscriber(key.is_some() || self.shared.is_member(topic)) {
                 Coverage::Whole => {}
-                Coverage::Part => _ = state.partly_denied.insert(slot),
+                Coverage::Part | Coverage::Wider => _ = state.partly_denied.insert(slot),
                 Coverage::None => {
                     let text = forbidden("subscribe to", &state.uri);
                     return cx.refuse(slot, Request::Subscribe, request, RouterError::NotAuthorized, &text);
                 }
             }
+        }
+        if added {
             let place = state.subscribers.len() as u32;
             subscriber.subscriptions.insert(subscription, Subscribed { topic, place });
             state.subscribers.push(slot);
@@ -292,6 +299,8 @@ impl Broker {
         if key.is_some() || !state.keys.is_empty() {
             self.set_node_key(cx, topic, slot, key);
         }
+        let wants_values = asked.is_none_or(|asked| asked.get_retained || asked.options.is_none());
+        self.add_reader(cx, topic, wants_values.then_some(slot));
         if asked.is_some_and(|asked| asked.get_retained) {
             self.replays.begin_replay(cx, &mut self.table, (topic, slot), has_options.then_some(request));
             if !has_options {
@@ -307,6 +316,7 @@ impl Broker {
             self.table.subscribers.get(slot).and_then(|it| it.subscriptions.get(&subscription))
         {
             let index = held.topic;
+            self.add_reader(cx, index, Some(slot));
             self.replays.begin_replay(cx, &mut self.table, (index, slot), None);
         }
     }
@@ -400,6 +410,7 @@ impl Broker {
         let state = self.table.topics.remove(topic as usize);
         self.table.ids.remove(state.id, topic);
         self.awaited.remove(&state.route_acks.token);
+        self.remove_watcher(cx, &state);
         if !self.shared.remove_member(cx, topic, &state) {
             cx.routes.changing(state.realm).topics.remove(state.policy, &state.uri);
             routing::withdraw(cx, state.realm, TopicRoute::Subscription(state.policy, &state.uri));

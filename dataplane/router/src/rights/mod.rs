@@ -3,23 +3,24 @@
 //! ```text
 //! the realm's policy ─▶ RealmRights ─▶ Rights, one for all sessions with equal roles ─▶ session
 //! ```
+//! A session whose roles have rules with placeholders has rights of its own.
+//!
 //! Sessions notice a new policy by its version and get new rights before they do anything else. Their
 //! subscriptions and registrations are rechecked in slices ([`rechecks`]). Until then, each event and call is
 //! checked.
 
 pub mod approvals;
 pub mod rechecks;
-pub mod router;
 
 use crate::env::text::shorten;
 use crate::values::subjects::Subjects;
 use approvals::Approvals;
 use base::ids::Match;
 use base::limits::URI_BYTES_MAX;
-use base::uri::{matches, order_name};
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 use identity::Identity;
+use model::security::policy::builtin;
 use model::security::{Access, Authorizer, Coverage, Permission, Policy};
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -45,7 +46,7 @@ pub(crate) const UNCHECKED: u32 = u32::MAX;
 /// Fewer unused entries are kept.
 const UNUSED_MAX: usize = 64;
 
-/// The permissions shared by sessions with equal roles.
+/// The permissions of a session, or of all with equal roles.
 #[derive(Debug)]
 pub struct Rights {
     /// Differs from that of all others in the realm, also earlier ones. Never 0.
@@ -90,18 +91,9 @@ impl RealmRights {
         self.policy.as_ref()?.security().authorizer.as_ref()
     }
 
-    /// Whether the authoriser may allow this. Control of other sessions, administration and the deciding
-    /// procedures themselves take a grant.
+    /// See [`Policy::may_approve`].
     pub fn may_approve(&self, permission: Permission, policy: Match, uri: &str) -> bool {
-        let Some(security) = self.policy.as_ref().map(Policy::security) else { return false };
-        let authenticator = security.authenticator.iter().map(|it| &it.callback);
-        let mut auth_callbacks = authenticator.chain(security.authorizer.iter().map(|it| &it.callback));
-        let is_reserved = matches!(permission, Permission::Call | Permission::Register)
-            && (router::is_control(uri)
-                || order_name(uri).is_some()
-                || auth_callbacks
-                    .any(|it| it.realm == security.realm && matches(uri, policy, &it.procedure)));
-        !is_reserved && uri.len() <= URI_BYTES_MAX
+        self.policy.as_ref().is_some_and(|it| it.may_approve(permission, policy, uri))
     }
 
     /// Whether everything is allowed.
@@ -116,19 +108,19 @@ impl RealmRights {
         rights.map_or(self.are_open(), |rights| !self.are_open() && rights.version == self.version)
     }
 
-    /// The rights of a session; `None`: it may do everything.
-    pub fn of(&mut self, identity: &Identity) -> Option<Rc<Rights>> {
+    /// The rights of a session; `None`: it may do everything. Only MQTT clients have a `client_id`.
+    pub fn of(&mut self, identity: &Identity, client_id: &str) -> Option<Rc<Rights>> {
         let policy = self.policy.as_ref().filter(|_| !identity.is_bridge())?;
-        let access = identity.access(policy);
+        let access = identity.access(policy, client_id);
         let is_asked = self.authorizer().is_some_and(|it| identity.has_any_role(policy, &it.roles));
-        if let Some(known) = self.of_roles.get(access.roles()).filter(|_| !is_asked) {
+        let is_shared = !is_asked && !access.is_personal();
+        if let Some(known) = self.of_roles.get(access.roles()).filter(|_| is_shared) {
             return Some(known.clone());
         }
         if self.of_roles.len() >= self.crowded_at {
             self.of_roles.retain(|_, rights| Rc::strong_count(rights) > 1);
             self.crowded_at = 2 * self.of_roles.len() + UNUSED_MAX;
         }
-        let roles = access.roles().into();
         self.last_number += 1;
         let made = Rc::new(Rights {
             number: self.last_number,
@@ -137,8 +129,8 @@ impl RealmRights {
             recent: RefCell::default(),
             approvals: is_asked.then(RefCell::default),
         });
-        if !is_asked {
-            self.of_roles.insert(roles, made.clone());
+        if is_shared {
+            self.of_roles.insert(made.access.roles().into(), made.clone());
         }
         Some(made)
     }
@@ -166,7 +158,7 @@ impl Rights {
             Match::Exact => self.is_granted(permission, uri),
             _ => self.access.coverage(permission, policy, uri) != Coverage::None,
         };
-        !is_granted && self.access.coverage_if(true, permission, policy, uri) != Coverage::None
+        !is_granted && self.access.leaves_open(permission, policy, uri)
     }
 
     fn is_granted(&self, permission: Permission, uri: &str) -> bool {
@@ -178,7 +170,7 @@ impl Rights {
         if uri.len() > URI_BYTES_MAX {
             return false;
         }
-        let is_allowed = router::allows(&self.access, permission, uri);
+        let is_allowed = builtin::allows(&self.access, permission, uri);
         recent.add(permission, uri, is_allowed);
         is_allowed
     }
@@ -198,6 +190,7 @@ impl Rights {
         match policy {
             Match::Exact if self.allows(permission, uri) => Coverage::Whole,
             Match::Exact => Coverage::None,
+            _ if self.approvals.is_none() => self.access.coverage_or_wider(permission, policy, uri),
             Match::Prefix | Match::Wildcard => {
                 self.access.coverage_if(self.is_approved(permission, policy, uri), permission, policy, uri)
             }
@@ -237,14 +230,15 @@ mod tests {
     #[test]
     fn sessions_with_equal_roles_share_their_rights_until_the_policy_changes() {
         let mut realm = RealmRights::default();
-        assert!(realm.are_current(None) && realm.of(&Identity::anonymous(1)).is_none());
+        assert!(realm.are_current(None) && realm.of(&Identity::anonymous(1), "").is_none());
         realm.set(Some(policy("anonymous", "a")));
         assert!(!realm.are_current(None));
-        let [one, other] = [1, 2].map(|session| realm.of(&Identity::anonymous(session)).expect("a policy"));
+        let [one, other] =
+            [1, 2].map(|session| realm.of(&Identity::anonymous(session), "").expect("a policy"));
         assert!(Rc::ptr_eq(&one, &other) && one.allows(Permission::Call, "a"));
         realm.set(Some(policy("anonymous", "b")));
         assert!(!realm.are_current(Some(&one)));
-        let later = realm.of(&Identity::anonymous(1)).expect("a policy");
+        let later = realm.of(&Identity::anonymous(1), "").expect("a policy");
         assert!(realm.are_current(Some(&later)) && !later.allows(Permission::Call, "a"));
         realm.set(None);
         assert!(!realm.are_current(Some(&later)) && realm.are_current(None));
@@ -254,7 +248,7 @@ mod tests {
     fn an_anonymous_session_is_no_user_with_the_name_of_its_id() {
         let mut realm = RealmRights::default();
         realm.set(Some(policy("beef", "a")));
-        let rights = realm.of(&Identity::anonymous(0xbeef)).expect("a policy");
+        let rights = realm.of(&Identity::anonymous(0xbeef), "").expect("a policy");
         assert!(!rights.allows(Permission::Call, "a"));
     }
 
@@ -262,7 +256,7 @@ mod tests {
     fn answers_stay_right_when_they_are_replaced() {
         let mut realm = RealmRights::default();
         realm.set(Some(policy("anonymous", "u3")));
-        let rights = realm.of(&Identity::anonymous(1)).expect("a policy");
+        let rights = realm.of(&Identity::anonymous(1), "").expect("a policy");
         for round in 0..3 * RECENT_MAX + 1 {
             let uri = format!("u{}", round % (RECENT_MAX + 2));
             for permission in [Permission::Call, Permission::Publish] {

@@ -28,6 +28,7 @@ use model::metrics::{Counter, Gauge};
 use router::env::ShardEnv;
 use router::env::pool::SendBuf;
 use router::mesh::Owner;
+use router::rights::RealmRights;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The public fields are plain data, or parts that guard their own state.
@@ -159,6 +160,21 @@ impl Conns {
     #[inline]
     pub fn session(&mut self, slot: Slot) -> &mut Session {
         self.at(slot).session.as_mut().expect("an open connection has a session")
+    }
+
+    /// The session in a slot, with the rights that follow from its realm's current policy.
+    pub fn renew_rights(&mut self, slot: Slot, realm: &mut RealmRights) -> &mut Session {
+        if !realm.are_current(self.session(slot).rights.as_deref()) {
+            self.assign_rights(slot, realm);
+        }
+        self.session(slot)
+    }
+
+    /// Gives a session the rights that follow from its identity and its client id.
+    pub fn assign_rights(&mut self, slot: Slot, realm: &mut RealmRights) {
+        let Conn { session: Some(session), mqtt, .. } = self.at(slot) else { return };
+        let rights = realm.of(&session.identity, mqtt.as_ref().map_or("", |mqtt| &mqtt.client_id));
+        session.set_rights(rights);
     }
 
     pub fn has_session(&self, slot: Slot) -> bool {

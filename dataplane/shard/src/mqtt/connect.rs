@@ -1,13 +1,14 @@
 //! From CONNECT to CONNACK (MQTT 5, 3.1 and 3.2).
 
 use crate::conn::conns::Conns;
-use crate::conn::mqtt::{Greeting, Stage};
+use crate::conn::mqtt::{Greeting, MqttConn, Stage};
 use crate::mqtt::persistent::attach;
 use crate::mqtt::{WithMqtt, authenticating, client_of, ending, input, keep_alive, wills};
-use crate::service::Sessions;
+use crate::service::users::revoking;
+use crate::service::{Sessions, bans, presence};
 use crate::session::joining::Joining;
 use codec::mqtt::{Connack, Connect, Error, Frame, Header, Packet, Properties, Reason, Version};
-use identity::Slot;
+use identity::{Identity, Slot};
 use model::features::Feature;
 use router::context::Context;
 use std::time::Duration;
@@ -126,13 +127,32 @@ pub(super) fn join(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, joining: 
     if cx.routes.realms[joining.realm].rules.space().is_off {
         return ending::close(sessions, slot, Reason::NOT_AUTHORIZED, "this realm admits no MQTT clients");
     }
-    cx.clients.mqtt(slot).stage = Stage::Claim;
-    sessions.open_session(slot, joining, joining.identity());
+    let identity = joining.identity();
+    if revoking::binds_client_id(sessions, joining.realm, &identity)
+        && !bind_client_id(client_of(sessions, slot), &identity)
+    {
+        let words = "the client id must be the name in the certificate (certificates.bind_client_id)";
+        return ending::close(sessions, slot, Reason::CLIENT_ID_NOT_VALID, words);
+    }
+    if bans::refuses(sessions, slot, joining) {
+        return;
+    }
+    client_of(sessions, slot).stage = Stage::Claim;
+    sessions.open_session(slot, joining, identity);
     // The will takes up no places of pending logins any more.
     let id = sessions.conn(slot).id;
     sessions.router.cx.clients.hold_partial(&mut sessions.router.cx.env, id, 0);
     sessions.announce_session(slot);
     wills::admit_will(sessions, slot, None);
+}
+
+/// Whether the client id is the user's name. A client that has left the choice to the node gets that name.
+fn bind_client_id(mqtt: &mut MqttConn, identity: &Identity) -> bool {
+    if let Some(assigned) = mqtt.greeting.as_mut().and_then(|it| it.answer.assigned_client_id.as_mut()) {
+        *assigned = identity.authid.to_string();
+        mqtt.client_id = identity.authid.clone();
+    }
+    identity.name().is(&mqtt.client_id)
 }
 
 /// Goes on when no other connection has the client id. Limits on sessions apply only now, so that a
@@ -164,6 +184,7 @@ pub(super) fn accept(sessions: &mut Sessions<impl WithMqtt>, slot: Slot, session
         return ending::close(sessions, slot, Reason::PACKET_TOO_LARGE, words);
     }
     cx.clients.mqtt(slot).stage = Stage::Connected;
+    presence::connected(sessions, slot, greeting.connected_us);
     keep_alive::begin_keep_alive(&mut sessions.router.cx, slot);
     input::release(&mut sessions.router.cx, slot);
 }

@@ -19,6 +19,7 @@ use identity::Slot;
 use model::features::Feature;
 use model::inbox::client_key;
 use model::metrics::Counter;
+use model::security::{Coverage, Permission};
 use router::Router;
 use router::broker::shared::members::{Joining, member_id};
 use router::broker::subscribe::Subscribe;
@@ -166,10 +167,26 @@ fn take_filter(
     let request =
         Screened { what: Request::Subscribe, policy, uri, retain: false, payload: &[], frame: None };
     let passage = screening::screen(sessions, slot, &request, turn)?;
+    if shared.is_some() {
+        check_member(&mut sessions.router.cx, slot, pattern)?;
+    }
     if passage != Passage::Waits && sessions.permits_holding(slot, 0, RouteKind::Topic, pattern) {
         subscribe_filter(&mut sessions.router, slot, asked, pattern, shared);
     }
     Ok(passage)
+}
+
+/// Refuses a member that is wider than its grants, before any publisher can choose it.
+fn check_member(cx: &mut Context<Conns>, slot: Slot, pattern: (Match, &str)) -> Result<(), Error> {
+    let realm = cx.clients.session(slot).realm;
+    if cx.coverage(slot, realm, Permission::Subscribe, pattern) != Coverage::Wider {
+        return Ok(());
+    }
+    cx.env.metrics.count(Counter::ForbiddenSubscribes);
+    Err(Error::new(
+        Reason::NOT_AUTHORIZED,
+        "a shared subscription needs a grant that covers its whole filter",
+    ))
 }
 
 fn subscribe_filter(
@@ -194,7 +211,8 @@ fn subscribe_filter(
     {
         filters.replays.push(subscription);
     }
-    let wanted = Subscribe { realm, policy, uri, get_retained, node_key: None, options, shared };
+    let wanted =
+        Subscribe { realm, policy, uri, may_be_filter: true, get_retained, node_key: None, options, shared };
     router.broker.subscribe(&mut router.cx, slot, 0, &wanted);
 }
 

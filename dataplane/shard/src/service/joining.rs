@@ -1,9 +1,9 @@
 //! Opens sessions.
 
 use crate::conn::Phase;
-use crate::service::Sessions;
 use crate::service::frontends::Frontends;
 use crate::service::users::{self, revoking};
+use crate::service::{Sessions, bans, presence};
 use crate::session::Session;
 use crate::session::errors::{Cause, JoinError};
 use crate::session::joining::{Former, Joining};
@@ -76,7 +76,7 @@ impl<F: Frontends> Sessions<F> {
 
     /// Opens a new session, or looks for the one to resume.
     pub(crate) fn join(&mut self, slot: Slot, joining: Joining, former: Former) {
-        if !self.admit_to_node(slot, joining.realm) {
+        if !self.admit_to_node(slot, joining.realm) || bans::refuses(self, slot, &joining) {
             return;
         }
         match former {
@@ -105,7 +105,7 @@ impl<F: Frontends> Sessions<F> {
             self.abort(slot, Cause::NoSuchRealm, "the realm was removed");
         } else if revoking::is_barred(self, slot, &joining) {
             self.refuse_login(slot, Refusal::Failed);
-        } else if self.admit_to_node(slot, joining.realm) {
+        } else if self.admit_to_node(slot, joining.realm) && !bans::refuses(self, slot, &joining) {
             self.welcome(slot, joining);
         }
     }
@@ -116,6 +116,8 @@ impl<F: Frontends> Sessions<F> {
             self.open_session(slot, &joining, identity);
             F::welcome(self, slot, &joining);
             self.announce_session(slot);
+            let order = self.router.cx.env.unix_us();
+            presence::connected(self, slot, order);
         }
     }
 
@@ -137,7 +139,6 @@ impl<F: Frontends> Sessions<F> {
         let conn = self.router.cx.clients.peek(slot);
         session.is_movable = !conn.is_hosted() && !matches!(conn.origin, Origin::Unix { .. });
         self.router.cx.routes.realms[realm].movable += u32::from(session.is_movable);
-        session.renew_rights(&mut self.router.cx.routes.realms[realm].rights);
         if resumable == Some(true) && !is_off && self.can_resume(slot) {
             session.token = Some(self.router.cx.clients.config.resume_token());
         }
@@ -145,6 +146,7 @@ impl<F: Frontends> Sessions<F> {
         let subscriptions_max = session.rules.bounds.get(Bound::Subscriptions);
         self.router.broker.join(slot, (id, realm), session.identity.clone(), subscriptions_max);
         self.router.cx.clients.attach_session(&self.router.cx.env, slot, session);
+        self.router.cx.clients.renew_rights(slot, &mut self.router.cx.routes.realms[realm].rights);
         users::index_user(self, slot);
         self.restrict_if_screened(slot);
         let cx = &mut self.router.cx;

@@ -24,6 +24,7 @@ impl<F: Frontends> Sessions<F> {
         let index = routes.realm_of(policy.realm);
         let realm = &mut routes.realms[index];
         realm.needs_login = policy.needs_login;
+        realm.rules.set_options(&policy.wamp);
         if std::mem::replace(&mut realm.limits, policy.limits) != policy.limits {
             realm.rules.renew();
             self.limited.recount(self.router.cx.clients.slots_len());
@@ -143,9 +144,8 @@ impl<F: Frontends> Sessions<F> {
     /// once; what the session may not hold any more is revoked in slices.
     pub(super) fn groups_changed(&mut self, slot: Slot) {
         let cx = &mut self.router.cx;
-        let session = cx.clients.session(slot);
-        let rights = cx.routes.realms[session.realm].rights.of(&session.identity);
-        session.set_rights(rights);
+        let realm = cx.clients.session(slot).realm;
+        cx.clients.assign_rights(slot, &mut cx.routes.realms[realm].rights);
         self.router.broker.recheck(slot);
         self.router.dealer.recheck(slot);
     }
@@ -174,11 +174,10 @@ impl<F: Frontends> Sessions<F> {
         let cx = &mut self.router.cx;
         let realm = cx.clients.session(slot).realm;
         let (verb, permission, least) = match kind {
-            RouteKind::Topic => (Verb::Subscribe, Permission::Subscribe, Coverage::Part),
+            RouteKind::Topic => (Verb::Subscribe, Permission::Subscribe, Coverage::Wider),
             RouteKind::Procedure => (Verb::Register, Permission::Register, Coverage::Whole),
         };
-        let coverage = cx.coverage(slot, realm, permission, (policy, uri));
-        if coverage == Coverage::Whole || coverage == least {
+        if cx.coverage(slot, realm, permission, (policy, uri)) >= least {
             return true;
         }
         let (action, counter) = authorizer::describe(permission);

@@ -8,14 +8,15 @@ use model::features::Feature;
 use model::resume::ResumeToken;
 use model::rules::Bound;
 use router::context::Violation;
+use router::rights::Rights;
 use router::rights::approvals::Approvals;
-use router::rights::{RealmRights, Rights};
 use router::rules::SessionRules;
 use router::values::{Abilities, RealmIndex};
 use std::cell::RefCell;
 use std::rc::Rc;
 
-mod delivery;
+pub(crate) mod delivery;
+mod disclosure;
 pub(crate) mod errors;
 pub(crate) mod features;
 pub(crate) mod joining;
@@ -126,13 +127,6 @@ impl Session {
             is_interruptible,
             wants_trust: features.has(Features::CALLEE_TRUSTLEVELS),
             is_attached: !self.is_detached,
-        }
-    }
-
-    /// Gives the session the rights that follow from the realm's current policy.
-    pub fn renew_rights(&mut self, realm: &mut RealmRights) {
-        if !realm.are_current(self.rights.as_deref()) {
-            self.set_rights(realm.of(&self.identity));
         }
     }
 

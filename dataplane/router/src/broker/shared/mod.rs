@@ -76,6 +76,11 @@ impl Shared {
         self.members.len() + self.by_slot.len() + self.unacknowledged.count() + self.keepers.len()
     }
 
+    /// Whether the subscription with this index is a member of a group.
+    pub fn is_member(&self, index: u32) -> bool {
+        self.members.contains_key(&index)
+    }
+
     /// Takes the groups that get the current publication through the inbox.
     pub fn take_deposits(&mut self) -> Vec<Share> {
         std::mem::take(&mut self.deposits)

@@ -91,7 +91,8 @@ impl World {
     /// Makes the client in a slot a member of a group.
     fn belongs(&mut self, slot: u32, group: &str) {
         let user = UserLogin { groups: Arc::new([group.to_owned()]), ..UserLogin::default() };
-        let identity = Identity { authid: "joe".into(), authrole: "user".into(), user: Some(user.into()) };
+        let user = Some(user.into());
+        let identity = Identity { authid: "joe".into(), authrole: "user".into(), user, shown_authid: None };
         self.shard.sessions.session(Slot(slot)).identity = Rc::new(identity);
         self.shard.sessions.groups_changed(Slot(slot));
     }

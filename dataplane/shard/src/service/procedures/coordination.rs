@@ -141,8 +141,8 @@ pub(crate) fn continue_stream(router: &mut Router<Conns>, id: u64, json: &str) {
     let cx = &mut router.cx;
     let Some((caller, stream)) = waiting(&cx.env.control, id) else { return };
     let Some(&slot) = cx.clients.ids().get(&caller.owner.session) else { return };
-    let session = cx.clients.session(slot);
-    session.renew_rights(&mut cx.routes.realms[session.realm].rights);
+    let realm = cx.clients.session(slot).realm;
+    let session = cx.clients.renew_rights(slot, &mut cx.routes.realms[realm].rights);
     if let Some(uri) = session.rights.as_ref().and_then(|rights| rights.forbidden(stream?)) {
         return give_up(router, caller, RouterError::NotAuthorized, &forbidden("call", &uri));
     }

@@ -8,6 +8,7 @@ use auth::standing::Login;
 use identity::{Evidence, Identity, Origin, Revocation, Slot};
 use model::security::Method;
 use router::meta::endings::SessionFilter;
+use router::sessions::SessionTable;
 use router::values::RealmIndex;
 use std::rc::Rc;
 
@@ -27,9 +28,24 @@ pub(crate) fn recheck_login(sessions: &mut Sessions<impl Frontends>, slot: Slot)
     let conn = sessions.conn(slot);
     let Some(session) = &conn.session else { return };
     let (realm, identity, origin) = (session.realm, session.identity.clone(), conn.origin);
+    let client_id = sessions.router.cx.clients.joined(slot).client_id;
+    let has_other_id = client_id.is_some_and(|id| !identity.name().is(id));
     if let Err(cause) = check_login(sessions, realm, Some(&identity), origin) {
         revoke(sessions, slot, cause);
+    } else if has_other_id && binds_client_id(sessions, realm, &identity) {
+        revoke(sessions, slot, Revocation::Method);
     }
+}
+
+/// Whether an MQTT client must use the name of its certificate as its client id.
+pub(crate) fn binds_client_id(
+    sessions: &Sessions<impl Frontends>,
+    realm: RealmIndex,
+    who: &Identity,
+) -> bool {
+    let rules = sessions.users.rules.get(&sessions.router.cx.routes.realms[realm].id);
+    let settings = rules.and_then(|rules| rules.certificates.as_ref());
+    settings.is_some_and(|it| it.bind_client_id) && who.authmethod() == Method::Tls.name()
 }
 
 /// Whether the user or the realm has changed for the worse while a login was under way.
