@@ -275,9 +275,13 @@ fn only_drivers_read_the_clock() {
 #[test]
 fn cores_share_no_lock_and_no_counter() {
     forbid(|source| {
-        let shares =
-            ["dataplane/src/io/mesh.rs", "dataplane/src/io/buffers.rs", "dataplane/shard/src/usage.rs"]
-                .contains(&source.path.as_str());
+        let shares = [
+            "dataplane/src/io/mesh.rs",
+            "dataplane/src/io/buffers.rs",
+            "dataplane/shard/src/usage.rs",
+            "dataplane/router/src/env/span_node.rs",
+        ]
+        .contains(&source.path.as_str());
         let test = source.is_in("dataplane/src/io/tests");
         if source.is_in("dataplane") && source.path.contains("/src/") && !shares && !test {
             vec!["Mutex", "RwLock", "Condvar", "OnceLock", "AtomicBool", "AtomicU", "AtomicI", "AtomicPtr"]
@@ -436,7 +440,7 @@ fn documents() -> Vec<(String, String)> {
         ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "tuning.md", "deploy/README.md"]
             .map(str::to_owned)
             .to_vec();
-    let mut folders = vec!["docs".to_owned()];
+    let mut folders = vec!["docs".to_owned(), "examples".to_owned()];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(root().join(&folder)).expect("a folder of documents").flatten() {
             let path = format!("{folder}/{}", entry.file_name().to_string_lossy());

@@ -288,7 +288,7 @@ fn documents() -> Vec<(String, String)> {
         ["README.md", "deploy/README.md", "tuning.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md"]
             .map(str::to_owned)
             .to_vec();
-    let mut folders = vec!["docs".to_owned()];
+    let mut folders = vec!["docs".to_owned(), "examples".to_owned()];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(root().join(&folder)).expect("a folder of documents").flatten() {
             let path = format!("{folder}/{}", entry.file_name().to_string_lossy());
