@@ -229,6 +229,17 @@ table! {
     KilledWrongNode "signalbox_sessions_killed_total" ["reason=\"wrong_node\""];
     RelayIdleClosed "signalbox_relay_idle_closed_total"
         "Relay connections, of either direction, that were closed because they were unused.";
+    LoginsBanned "signalbox_logins_total" ["result=\"banned\""];
+    KilledBanned "signalbox_sessions_killed_total" ["reason=\"banned\""];
+    MqttFlapping "signalbox_mqtt_flapping_total"
+        "Connections of MQTT clients whose client id had reached mqtt.flapping_connects.";
+    SpansExported "signalbox_spans_exported_total" "Spans that the OpenTelemetry collector has accepted.";
+    SpansOverRate "signalbox_spans_dropped_total" ["reason=\"rate_limit\""]
+        "Sampled spans that did not reach the collector, by reason.";
+    SpansOverQueue "signalbox_spans_dropped_total" ["reason=\"queue_full\""];
+    SpansUnsent "signalbox_spans_dropped_total" ["reason=\"export_failed\""];
+    TraceContextsDropped "signalbox_trace_contexts_dropped_total"
+        "Messages that lost all or a part of their trace context because it was invalid or too long.";
 }
 
 table! {

@@ -29,6 +29,7 @@ mod guard;
 mod inventory;
 mod leftovers;
 mod livez;
+mod messages;
 mod metrics;
 mod mqtt;
 mod node;
@@ -50,6 +51,7 @@ mod webhooks;
 use crate::access::{Gate, write_secret};
 use crate::console::events::Console;
 use crate::first::FirstAdmin;
+use crate::messages::client::TestClient;
 use crate::node::Node;
 use crate::orders::Orders;
 use crate::routes::Parts;
@@ -86,7 +88,8 @@ impl Admin {
         let node = Node { handle, store, coordination, inbox, membership, reload: reload.clone(), facts };
         let console = Arc::<Console>::default();
         tokio::spawn(Arc::clone(&console).run(node.clone()));
-        let parts = Parts { node, orders, gate, first, console, loading: Arc::default() };
+        let test_client = TestClient::new(orders.clone());
+        let parts = Parts { node, orders, gate, first, console, test_client, loading: Arc::default() };
         connections::serve(listener, routes::router(&Arc::new(parts)), reload).await;
     }
 }

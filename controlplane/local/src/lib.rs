@@ -7,5 +7,6 @@ pub mod bridge_socket;
 pub mod clock;
 pub mod object_files;
 pub mod security_files;
+pub mod session;
 pub mod signals;
 pub mod tls;

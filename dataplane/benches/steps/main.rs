@@ -8,8 +8,11 @@
 
 mod cluster;
 mod crossing;
+mod fleet;
 mod mqtt;
+mod sampled;
 mod scaling;
+mod traced;
 
 use base::ids::{BootEpoch, RealmId};
 use codec::wamp::message::code;
@@ -33,10 +36,10 @@ type Step = Box<dyn FnMut()>;
 /// for that many messages. The limits are at most a tenth above the measured counts.
 type Case = (&'static str, usize, u64, fn(usize) -> Step);
 
-const CASES: [Case; 33] = [
+const CASES: [Case; 44] = [
     ("parse", 1, 398, |_| parse()),
     ("encode", 1, 198, |_| encode()),
-    ("route", 100, 525, route),
+    ("route", 100, 525, |count| route(Node::new(1), count)),
     ("publish", 1, 2_880, |count| publish(Node::new(1), count, 16)),
     ("publish-granted", 1, 3_040, |count| publish(Node::new(1).secured(), count, 16)),
     ("publish-burst", 256, 380, |count| publish(Node::new(1), count, 16)),
@@ -45,9 +48,20 @@ const CASES: [Case; 33] = [
     ("publish-64KiB", 3, 257_000, |count| publish(Node::new(1), count, 64 << 10)),
     ("fan-out", 1, 74_200, |count| publish(Node::new(100), count, 4 << 10)),
     ("fan-out-burst", 64, 1_440, |count| publish(Node::new(100), count, 16)),
-    ("call", 1, 5_300, call),
-    ("call-burst", 256, 945, call),
+    ("call", 1, 5_300, |count| call(Node::new(1), count)),
+    ("call-burst", 256, 945, |count| call(Node::new(1), count)),
+    ("route-sampled", 100, u64::MAX, |count| route(Node::new(1).sampled(), count)),
+    ("publish-sampled", 1, u64::MAX, |count| publish(Node::new(1).sampled(), count, 16)),
+    ("publish-burst-sampled", 256, u64::MAX, |count| publish(Node::new(1).sampled(), count, 16)),
+    ("call-sampled", 1, u64::MAX, |count| call(Node::new(1).sampled(), count)),
+    ("call-burst-sampled", 256, u64::MAX, |count| call(Node::new(1).sampled(), count)),
+    ("mqtt-burst-sampled", 256, u64::MAX, |count| Load { is_sampled: true, ..QOS_0 }.step(count)),
+    ("mqtt-topics-sampled", 100, u64::MAX, |topics| Load { is_sampled: true, topics, ..WILD }.step(topics)),
+    ("publish-context", 1, u64::MAX, |_| traced::publish()),
+    ("call-context", 1, u64::MAX, |_| traced::call()),
     ("mqtt", 1, 3_700, |count| QOS_0.step(count)),
+    ("mqtt-device", 10, 4_000, |count| fleet::step(1, count)),
+    ("mqtt-fleet", 10, 4_000, |count| fleet::step(1_000, count)),
     ("mqtt-burst", 256, 180, |count| QOS_0.step(count)),
     ("mqtt-burst-1KiB", 64, 550, |count| Load { bytes: 1 << 10, ..QOS_0 }.step(count)),
     ("mqtt-wildcard", 256, 180, |count| WILD.step(count)),
@@ -96,7 +110,7 @@ fn main() -> ExitCode {
         let tries = (0..SEEDS).map(|_| allocations(make(messages)));
         let allocations = tries.take_while(|count| *count > 0).nth(SEEDS - 1).unwrap_or(0);
         print!("{name:<20} {allocations} allocations");
-        has_failed |= allocations > 0;
+        has_failed |= allocations > 0 && !traced::ALLOCATING.contains(&name);
         if is_measured() {
             let each = instructions_each(name, messages);
             print!(", {each:>6} instructions a message, at most {limit}");
@@ -152,10 +166,10 @@ fn encode() -> Step {
 }
 
 /// Publications to this many topics in turn, none of which has a subscriber.
-fn route(topics: usize) -> Step {
+fn route(mut node: Node, topics: usize) -> Step {
     let publish =
         |n| frame(|out| encode::publish(SERIALIZER, out, 1, &[], &format!("{URI}{n}"), Payload::default()));
-    let (mut node, mut bytes): (_, Vec<u8>) = (Node::new(1), (0..topics).flat_map(publish).collect());
+    let mut bytes: Vec<u8> = (0..topics).flat_map(publish).collect();
     Box::new(move || assert_eq!(node.receive(0, &mut bytes), None))
 }
 
@@ -166,8 +180,8 @@ fn publish(mut node: Node, count: usize, bytes: usize) -> Step {
 }
 
 /// Calls with their results.
-fn call(count: usize) -> Step {
-    let (mut node, args, mut next) = (Node::new(1), args(16), 1);
+fn call(mut node: Node, count: usize) -> Step {
+    let (args, mut next) = (args(16), 1);
     let mut calls =
         Numbered::new(count, |out| encode::call(SERIALIZER, out, ID_PLACEHOLDER, &[], URI, payload(&args)));
     let mut results =

@@ -5,7 +5,7 @@ use crate::error::{Refused, RouterError, refuse};
 use crate::meta::gather::{Asker, realm_of};
 use crate::meta::procedures::{Arguments, question, result};
 use crate::meta::query::{Part, Query};
-use crate::meta::{Meta, survey};
+use crate::meta::{Meta, retained, survey};
 use crate::sessions::SessionTable;
 use crate::uplink::FeedUp;
 use base::ids::RealmId;
@@ -35,6 +35,9 @@ impl Meta {
         let given = Arguments::read(Serializer::Json, payload)?;
         let query = match order.procedure.strip_prefix("survey.") {
             Some(subject) => Some(survey::question(subject, &given)?),
+            None if order.procedure.starts_with("retained.") => {
+                Some(retained::question(&order.procedure, &given)?)
+            }
             None => question(&order.procedure, 0, id, &given)?,
         };
         let Some(query) = query else {

@@ -1,11 +1,15 @@
 //! The part of a WAMP publication that only MQTT subscribers see.
 
+use crate::session::rules::is_set;
 use codec::mqtt::Qos;
 use codec::wamp::Dict;
 use router::values::delivery::{Delivery, PROPERTIES_BYTES_MAX};
 use router::values::extra::{PublishOptions, with_delivery};
 use router::values::properties::{KEY, MqttOption};
 use std::time::Duration;
+
+/// The option by which MQTT's rules for retained messages apply: an empty payload clears the topic.
+pub(crate) const AS_MQTT: &str = "_as_mqtt";
 
 /// Adds QoS, retain flag, expiry and properties to packed options. An expiry also ends the retention.
 ///
@@ -31,7 +35,7 @@ pub(crate) fn pack(
     let delivery = Delivery {
         qos: option.qos.unwrap_or(if asked.acknowledge { Qos::One } else { Qos::Zero }),
         retain: asked.retain.is_some(),
-        is_from_wamp: true,
+        is_from_wamp: !is_set(options, AS_MQTT),
         expires_ms: expiry_ms.map_or(0, |ms| now_ms + ms),
         properties: &properties,
         ..Delivery::default()

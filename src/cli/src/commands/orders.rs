@@ -23,6 +23,8 @@ pub enum Show {
     Done(String),
     /// That this was added to the realm.
     Added(String),
+    /// Whom a new ban is for, and its end.
+    Banned,
     /// JSON, with or without `--json`.
     Json,
     /// A whole list: titles and keys.
@@ -33,6 +35,8 @@ pub enum Show {
     Fields,
     /// The same for a stored MQTT session.
     StoredSession,
+    /// Why a user may do something. The command fails unless it may.
+    Decision,
     /// One field of it.
     Field(&'static str),
     /// One page of a list that has values of applications.
@@ -57,6 +61,10 @@ pub fn order(admin: &Admin, wanted: &Wanted) -> Output {
     warn_of_useless_ticket(admin, &wanted.request);
     warn_of_missing_bridge(admin, &wanted.request);
     match wanted.show {
+        Show::Decision if result["verdict"] != "allowed" && result["verdict"] != "partly" => {
+            crate::commands::write_out(&admin.output(&result, String::new))?;
+            Err(OperatorError::Refused(cell(&result["text"])))
+        }
         Show::If { flag, otherwise, .. } if result[flag] != true => {
             Err(OperatorError::Refused(format!("not {flag}: {otherwise}")))
         }
@@ -180,6 +188,7 @@ impl Wanted {
         match &self.show {
             Show::Done(text) => format!("{text}\n"),
             Show::Added(what) => format!("{what} added to realm {}\n", cell(&self.request.args[0])),
+            Show::Banned => format!("{} is banned until {}\n", cell(&result["id"]), cell(&result["until"])),
             Show::Json => format!("{result:#}\n"),
             Show::Table(columns) => table(columns, result),
             Show::Page(columns) | Show::Sorted(columns) => {
@@ -196,6 +205,7 @@ impl Wanted {
                 Value::String(text) => format!("{text}\n"),
                 value => format!("{value}\n"),
             },
+            Show::Decision => format!("{}\n", cell(&result["text"])),
             Show::Fields => fields(result),
             Show::StoredSession => fields(&readable_session(result)),
         }
@@ -239,6 +249,9 @@ pub fn cell(value: &Value) -> String {
         Value::Array(list) => list.iter().map(cell).collect::<Vec<_>>().join(", "),
         Value::Object(fields) => match (fields.get("uri"), fields.get("match")) {
             // A resource of a grant.
+            (Some(_), Some(_)) if fields.contains_key("topic") => {
+                format!("{} (mqtt)", cell(&fields["topic"]))
+            }
             (Some(Value::String(uri)), _) if uri.is_empty() => "any".to_owned(),
             (Some(Value::String(uri)), Some(Value::String(policy))) if policy != "exact" => {
                 format!("{uri} ({policy})")

@@ -1,5 +1,6 @@
 //! Commands that change one security setting of a realm.
 
+use super::fleets::CertificateArgs;
 use crate::commands::Wanted;
 use clap::{Args, Subcommand};
 use procedures::Procedure;
@@ -23,6 +24,19 @@ pub enum SettingCommand {
         /// Groups whose requests it decides, or "all"
         #[arg(long, value_delimiter = ',', required_unless_present = "off", conflicts_with = "off")]
         roles: Vec<String>,
+    },
+    /// Let clients with a certificate log in although the realm does not store their user
+    Certificates {
+        name: String,
+        #[command(flatten)]
+        certificates: CertificateArgs,
+    },
+    /// Accept subscriptions by patterns that no grant covers; they deliver only what is granted
+    WideSubscriptions {
+        name: String,
+        /// Refuse them again
+        #[arg(long)]
+        off: bool,
     },
     /// Make all nodes forget what a realm's deciding procedures said; what gets no new yes is revoked
     ClearDecisions { name: String },
@@ -87,6 +101,12 @@ impl SettingCommand {
                 procedure.order("authenticator", "authmethods", &methods)
             }
             Self::Authorizer { procedure, roles } => procedure.order("authorizer", "roles", &roles),
+            Self::Certificates { name, certificates } => {
+                update(&name, "certificates", certificates.setting())
+            }
+            Self::WideSubscriptions { name, off } => {
+                update(&name, "wide_subscriptions", (!off).then_some(true.into()))
+            }
             Self::ClearDecisions { name } => {
                 Wanted::done(DecisionsClear {}.in_realm(&name), format!("decisions of realm {name} cleared"))
             }

@@ -2,6 +2,7 @@
 //! that the commands become.
 
 use super::Secret;
+use super::fleets::{CheckArgs, long_name};
 use crate::commands::{Show, Wanted};
 use clap::{Args, Subcommand, ValueEnum};
 use procedures::{Procedure, table};
@@ -121,6 +122,13 @@ pub enum GrantCommand {
     List(InRealm),
     /// Take a grant back; name it as it was added
     Remove(GrantArgs),
+    /// Say whether a user may do something, and which rule decides; fails unless it is allowed
+    Check {
+        #[command(flatten)]
+        question: CheckArgs,
+        #[command(flatten)]
+        at: InRealm,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -130,11 +138,14 @@ pub struct GrantArgs {
     /// Such as call, or subscribe,publish; "all" is everything about messages
     #[arg(value_delimiter = ',', required = true)]
     permissions: Vec<String>,
-    /// A procedure or topic, or "any"
+    /// A procedure or topic, or "any". ${user} and ${client_id} stand for the names of each session
     uri: String,
     /// How the URI is compared
     #[arg(long = "match", value_enum, default_value_t = Compare::Exact)]
     compare: Compare,
+    /// It is an MQTT topic or filter, such as devices/+/state
+    #[arg(long, conflicts_with = "compare")]
+    mqtt: bool,
     /// Forbid it, whatever else allows it
     #[arg(long)]
     deny: bool,
@@ -370,20 +381,21 @@ impl GrantCommand {
             }
             Self::List(at) => at.order(table::RealmGrants::default(), Show::Table(GRANTS)),
             Self::Remove(grant) => grant.order(|grant| table::GrantRevoke { grant }, "revoked"),
+            Self::Check { question, at } => at.order(question.question(), Show::Decision),
         }
     }
 }
 
 impl GrantArgs {
     fn order<P: Procedure>(self, procedure: fn(Value) -> P, text: &str) -> Wanted {
-        let long = |name: &String| if name.contains('.') { name.clone() } else { format!("wamp.{name}") };
         let permissions: Vec<String> = match &self.permissions[..] {
             [all] if all == "all" => MESSAGES.iter().map(|name| format!("wamp.{name}")).collect(),
-            names => names.iter().map(long).collect(),
+            names => names.iter().map(|name| long_name(name)).collect(),
         };
+        let field = if self.mqtt { "topic" } else { "uri" };
         let grant = json!({
             "roles": [self.role], "permissions": permissions,
-            "uri": self.uri, "match": name_of(&self.compare), "deny": self.deny,
+            field: self.uri, "match": name_of(&self.compare), "deny": self.deny,
         });
         self.at.done(text.to_owned(), procedure(grant))
     }
