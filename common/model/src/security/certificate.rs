@@ -4,6 +4,7 @@
 use base::labels;
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
+use x509_parser::asn1_rs::Tag;
 use x509_parser::nom::Parser;
 use x509_parser::oid_registry::OID_X509_EXT_SUBJECT_ALT_NAME;
 use x509_parser::prelude::{
@@ -46,7 +47,7 @@ pub fn name(certificate: &[u8], field: NameField) -> Option<String> {
 /// The common name of the authority that has signed it.
 pub fn issuer(certificate: &[u8]) -> Option<String> {
     let certificate = parse(certificate)?;
-    common_names(certificate.issuer()).first().map(|name| (*name).to_owned())
+    common_names(certificate.issuer()).into_iter().next()
 }
 
 /// The common name of the subject, then its alternative names that are text. Nothing if it is no certificate.
@@ -66,8 +67,19 @@ fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
     Some(X509CertificateParser::new().with_deep_parse_extensions(false).parse(der).ok()?.1)
 }
 
-fn common_names<'a>(of: &'a X509Name<'_>) -> Vec<&'a str> {
-    of.iter_common_name().filter_map(|name| str::from_utf8(name.as_slice()).ok()).collect()
+fn common_names(of: &X509Name<'_>) -> Vec<String> {
+    of.iter_common_name().filter_map(|name| text(name.attr_value().tag(), name.as_slice())).collect()
+}
+
+/// Decodes a string by its type. The bytes of a wide string can spell another name in UTF-8.
+fn text(tag: Tag, bytes: &[u8]) -> Option<String> {
+    let width = match tag {
+        Tag::BmpString => 2,
+        Tag::UniversalString => 4,
+        _ => return str::from_utf8(bytes).ok().map(str::to_owned),
+    };
+    let code = |unit: &[u8]| unit.iter().fold(0, |code, byte| code << 8 | u32::from(*byte));
+    bytes.chunks(width).map(|unit| char::from_u32(code(unit)).filter(|_| unit.len() == width)).collect()
 }
 
 fn find_names(der: &[u8]) -> Option<Vec<(NameField, String)>> {
@@ -76,16 +88,16 @@ fn find_names(der: &[u8]) -> Option<Vec<(NameField, String)>> {
     let mut names: Vec<_> = common.map(|name| (NameField::CommonName, name)).collect();
     for extension in certificate.iter_extensions().filter(|it| it.oid == OID_X509_EXT_SUBJECT_ALT_NAME) {
         for name in SubjectAlternativeName::from_der(extension.value).ok()?.1.general_names {
-            names.push(match name {
+            let (field, text) = match name {
                 GeneralName::DNSName(text) => (NameField::Dns, text),
                 GeneralName::RFC822Name(text) => (NameField::Email, text),
                 GeneralName::URI(text) => (NameField::Uri, text),
                 _ => continue,
-            });
+            };
+            names.push((field, text.to_owned()));
         }
     }
-    let names = names.into_iter().filter(|(_, name)| !name.is_empty()).take(NAMES_MAX);
-    Some(names.map(|(field, name)| (field, name.to_owned())).collect())
+    Some(names.into_iter().filter(|(_, name)| !name.is_empty()).take(NAMES_MAX).collect())
 }
 
 #[cfg(test)]
@@ -96,6 +108,9 @@ mod tests {
     const SET: u8 = 0x31;
     const OBJECT_ID: u8 = 0x06;
     const OCTET_STRING: u8 = 0x04;
+    const UTF8_STRING: u8 = 0x0c;
+    const UNIVERSAL_STRING: u8 = 0x1c;
+    const BMP_STRING: u8 = 0x1e;
     const VERSION: u8 = 0xa0;
     const EXTENSIONS: u8 = 0xa3;
     const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
@@ -113,13 +128,18 @@ mod tests {
         [header, content].concat()
     }
 
-    /// Breaks RFC 5280 as real ones do: a long serial number, a date before 1970, an unreadable extension.
     fn certificate() -> Vec<u8> {
-        let name = |id: &[u8], name: &str| {
-            der(SET, &[&der(SEQUENCE, &[&der(OBJECT_ID, &[id]), &der(0x0c, &[name.as_bytes()])])])
+        certificate_of(UTF8_STRING, b"joe")
+    }
+
+    /// Breaks RFC 5280 as real ones do: a long serial number, a date before 1970, an unreadable extension.
+    fn certificate_of(tag: u8, common_name: &[u8]) -> Vec<u8> {
+        let name = |id: &[u8], tag: u8, name: &[u8]| {
+            der(SET, &[&der(SEQUENCE, &[&der(OBJECT_ID, &[id]), &der(tag, &[name])])])
         };
-        let subject = der(SEQUENCE, &[&name(&[0x55, 0x04, 0x0a], "Example Ltd"), &name(COMMON_NAME, "joe")]);
-        let issuer = der(SEQUENCE, &[&name(COMMON_NAME, "authority")]);
+        let organisation = name(&[0x55, 0x04, 0x0a], UTF8_STRING, b"Example Ltd");
+        let subject = der(SEQUENCE, &[&organisation, &name(COMMON_NAME, tag, common_name)]);
+        let issuer = der(SEQUENCE, &[&name(COMMON_NAME, UTF8_STRING, b"authority")]);
         let alternatives =
             der(SEQUENCE, &[&der(0x82, &[b"joe.example.com"]), &der(0x87, &[&[127, 0, 0, 1]])]);
         let extension = |id: &[u8], value: &[u8]| {
@@ -153,6 +173,17 @@ mod tests {
     #[test]
     fn the_subjects_names_are_found() {
         assert_eq!(names(&certificate()), ["joe", "joe.example.com"]);
+    }
+
+    #[test]
+    fn a_wide_common_name_is_not_read_as_its_bytes() {
+        let read = |tag: u8, name: &[u8]| names(&certificate_of(tag, name)).swap_remove(0);
+        assert_eq!(read(BMP_STRING, b"operator"), "\u{6f70}\u{6572}\u{6174}\u{6f72}");
+        assert_eq!(read(BMP_STRING, b"\0a\0n\0n"), "ann");
+        assert_eq!(read(UNIVERSAL_STRING, b"\0\0\0a"), "a");
+        for tag in [BMP_STRING, UNIVERSAL_STRING] {
+            assert_eq!(read(tag, b"admin"), "joe.example.com", "it has no common name");
+        }
     }
 
     #[test]
