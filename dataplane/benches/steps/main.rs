@@ -50,18 +50,18 @@ const CASES: [Case; 44] = [
     ("fan-out-burst", 64, 1_440, |count| publish(Node::new(100), count, 16)),
     ("call", 1, 5_300, |count| call(Node::new(1), count)),
     ("call-burst", 256, 945, |count| call(Node::new(1), count)),
-    ("route-sampled", 100, u64::MAX, |count| route(Node::new(1).sampled(), count)),
-    ("publish-sampled", 1, u64::MAX, |count| publish(Node::new(1).sampled(), count, 16)),
-    ("publish-burst-sampled", 256, u64::MAX, |count| publish(Node::new(1).sampled(), count, 16)),
-    ("call-sampled", 1, u64::MAX, |count| call(Node::new(1).sampled(), count)),
-    ("call-burst-sampled", 256, u64::MAX, |count| call(Node::new(1).sampled(), count)),
-    ("mqtt-burst-sampled", 256, u64::MAX, |count| Load { is_sampled: true, ..QOS_0 }.step(count)),
-    ("mqtt-topics-sampled", 100, u64::MAX, |topics| Load { is_sampled: true, topics, ..WILD }.step(topics)),
-    ("publish-context", 1, u64::MAX, |_| traced::publish()),
-    ("call-context", 1, u64::MAX, |_| traced::call()),
+    ("route-sampled", 100, 950, |count| route(Node::new(1).sampled(), count)),
+    ("publish-sampled", 1, 4_580, |count| publish(Node::new(1).sampled(), count, 16)),
+    ("publish-burst-sampled", 256, 465, |count| publish(Node::new(1).sampled(), count, 16)),
+    ("call-sampled", 1, 8_600, |count| call(Node::new(1).sampled(), count)),
+    ("call-burst-sampled", 256, 1_470, |count| call(Node::new(1).sampled(), count)),
+    ("mqtt-burst-sampled", 256, 330, |count| Load { is_sampled: true, ..QOS_0 }.step(count)),
+    ("mqtt-topics-sampled", 100, 1_690, |topics| Load { is_sampled: true, topics, ..WILD }.step(topics)),
+    ("publish-context", 1, 28_800, |_| traced::publish()),
+    ("call-context", 1, 17_500, |_| traced::call()),
     ("mqtt", 1, 3_700, |count| QOS_0.step(count)),
-    ("mqtt-device", 10, 4_000, |count| fleet::step(1, count)),
-    ("mqtt-fleet", 10, 4_000, |count| fleet::step(1_000, count)),
+    ("mqtt-device", 10, 3_750, |count| fleet::step(1, count)),
+    ("mqtt-fleet", 10, 3_750, |count| fleet::step(1_000, count)),
     ("mqtt-burst", 256, 180, |count| QOS_0.step(count)),
     ("mqtt-burst-1KiB", 64, 550, |count| Load { bytes: 1 << 10, ..QOS_0 }.step(count)),
     ("mqtt-wildcard", 256, 180, |count| WILD.step(count)),
@@ -109,7 +109,7 @@ fn main() -> ExitCode {
         // seed.
         let tries = (0..SEEDS).map(|_| allocations(make(messages)));
         let allocations = tries.take_while(|count| *count > 0).nth(SEEDS - 1).unwrap_or(0);
-        print!("{name:<20} {allocations} allocations");
+        print!("{name:<22} {allocations} allocations");
         has_failed |= allocations > 0 && !traced::ALLOCATING.contains(&name);
         if is_measured() {
             let each = instructions_each(name, messages);

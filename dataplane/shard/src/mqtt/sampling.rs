@@ -18,7 +18,8 @@ pub(super) fn count_published<F>(
 ) {
     let cx = &mut sessions.router.cx;
     let (version, space) = (cx.clients.mqtt(slot).version, cx.routes.realms[realm].rules.space().clone());
-    let (first, mut buffer) = (received.message.topic.as_bytes(), String::new());
+    let first = received.message.topic.as_bytes();
+    let mut buffer = String::from_utf8(cx.env.pool.buffer()).unwrap_or_default();
     let mut add = |tally: &mut Tally, topic: &[u8], sums: (usize, usize), last: &[u8]| {
         let uri = match topic == first {
             true => Some(uri),
@@ -44,4 +45,5 @@ pub(super) fn count_published<F>(
         }
         add(tally, topic, sums, last);
     });
+    sessions.router.cx.env.pool.put_back(buffer.into_bytes());
 }
