@@ -108,6 +108,8 @@ fn averages_appear_when_their_time_has_passed_and_a_dead_node_leaves_the_list() 
     // The rig has several realms, and none of them is `mqtt.sys_realm`.
     assert_eq!((first.len(), &*first["$SYS/broker/clients/connected"]), (4, "3"), "{first:?}");
     rig.kill(1);
+    pass(&mut rig, 100);
+    assert_eq!(latest(&mut rig)["$SYS/brokers"].split(',').count(), 1, "without waiting for the interval");
     pass(&mut rig, 10_000);
     assert_eq!(latest(&mut rig)["$SYS/brokers"].split(',').count(), 1);
 

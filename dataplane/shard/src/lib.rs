@@ -387,7 +387,7 @@ impl Machine for Shard {
         match down {
             FeedDown::Snapshot(snapshot) => self.upkeep.take_snapshot(&mut self.sessions, &snapshot),
             FeedDown::Delta(delta) => self.upkeep.take_delta(&mut self.sessions, &delta),
-            FeedDown::Peers(peers) => router.take_peers(&peers),
+            FeedDown::Peers(peers) => self.sessions.meta.take_peers(router, &peers),
             FeedDown::Watch(peers) => router.take_watched(&peers),
             FeedDown::Domain(nodes) => router.cx.env.nodes.set_domain(&nodes),
             FeedDown::Routes { first_seq, changes } => router.take_routes(first_seq, &changes),

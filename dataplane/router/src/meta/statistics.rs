@@ -18,6 +18,7 @@ use codec::wamp::OwnedValue;
 use identity::Slot;
 use model::metrics::Counter;
 use model::security::order::ADMIN_REALM;
+use model::uplink::Peer;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
@@ -90,6 +91,20 @@ impl Meta {
         readers.waiting.newcomers.extend(newcomer.map(|slot| (subscription, slot)));
         self.ask_counters(router, realm);
         self.set_statistics_timer(router);
+    }
+
+    /// Applies a new list of live nodes. Subscribers hear of a change at once, or they would miss a short
+    /// split.
+    pub fn take_peers(&self, router: &mut Router<impl SessionTable>, peers: &[Peer]) {
+        let before = (!self.statistics.realms.is_empty()).then(|| reachable_nodes(router));
+        router.take_peers(peers);
+        let Some(before) = before else { return };
+        let nodes = reachable_nodes(router);
+        if nodes != before {
+            for realm in self.statistics.realms.keys() {
+                router.broker.publish_statistic(&mut router.cx, *realm, (NODES, nodes.clone().into()), None);
+            }
+        }
     }
 
     /// The interval has passed.
@@ -173,10 +188,7 @@ impl Readers {
         let sum = |at: usize| {
             part.rows().iter().filter_map(|(_, row)| row.as_list()?.get(at)?.as_u64()).sum::<u64>()
         };
-        let epochs = env.nodes.live().iter().filter_map(|node| env.nodes.get(node)).map(|node| node.epoch.0);
-        let epochs: BTreeSet<u64> = epochs.chain([env.config.epoch.0]).collect();
-        let nodes: Vec<_> = epochs.iter().map(|epoch| format!("{epoch:016x}")).collect();
-        let mut values = vec![("$SYS/brokers".to_owned(), nodes.join(",").into())];
+        let mut values = vec![(NODES.to_owned(), reachable_nodes(router).into())];
         let mut put = |name: &str, value: OwnedValue| values.push((format!("$SYS/broker/{name}"), value));
         put("version", concat!("signalbox version ", env!("CARGO_PKG_VERSION")).into());
         put("uptime", format!("{} seconds", (env.now - env.instant_of(0)).as_secs()).into());
@@ -214,6 +226,14 @@ impl Readers {
     }
 }
 
+/// The value of [`NODES`].
+fn reachable_nodes(router: &Router<impl SessionTable>) -> String {
+    let env = &router.cx.env;
+    let epochs = env.nodes.live().iter().filter_map(|node| env.nodes.get(node)).map(|node| node.epoch.0);
+    let epochs: BTreeSet<u64> = epochs.chain([env.config.epoch.0]).collect();
+    epochs.iter().map(|epoch| format!("{epoch:016x}")).collect::<Vec<_>>().join(",")
+}
+
 /// Whether a realm may learn of all traffic of the node.
 fn sees_node(router: &Router<impl SessionTable>, realm: RealmIndex) -> bool {
     let (realms, admin) = (&router.cx.routes.realms, RealmId::of(ADMIN_REALM));
@@ -223,6 +243,7 @@ fn sees_node(router: &Router<impl SessionTable>, realm: RealmIndex) -> bool {
         || !realms.iter().any(is_tenant)
 }
 
+const NODES: &str = "$SYS/brokers";
 /// The times of the averages.
 const MINUTES: [u32; 3] = [1, 5, 15];
 const MINUTE: Duration = Duration::from_secs(60);
