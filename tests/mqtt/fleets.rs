@@ -162,6 +162,12 @@ fn a_wide_subscription_delivers_only_what_is_granted() {
         assert_eq!(decision(&node, "ann", "subscribe", filter, "")["reason"], "no_grant");
     }
     assert_eq!(decision(&node, "ann", "subscribe", "#", "")["reason"], "wide_subscription");
+    let asked = [("ann", "d/#"), ("ann", "d/bob/#"), ("ann", "other/#"), ("bob", "$SYS/#")];
+    let verdicts =
+        asked.map(|(user, filter)| decision(&node, user, "subscribe", filter, "")["verdict"].take());
+    assert_eq!(verdicts, ["partly", "refused", "refused", "refused"]);
+    command(&node, "ban add --client-id broken").unwrap();
+    assert_eq!(decision(&node, "ann", "publish", "d/ann/x", "broken")["reason"], "banned");
 
     call(
         &node,

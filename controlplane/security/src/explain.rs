@@ -1,7 +1,7 @@
 //! Answers whether a user may do something, with the rules that decide.
 //!
 //! The verdict comes from the [`Policy`] that the shards use. A rule counts as deciding if a policy with only
-//! that rule decides the same way, so nothing here matches URIs.
+//! that rule decides the same way, so only wide subscriptions are matched with grants here.
 
 use crate::access::space_of;
 use crate::directory::Directory;
@@ -11,9 +11,11 @@ use crate::plan::{Draft, shown};
 use crate::refusal::Refusal;
 use crate::roles::find_groups;
 use base::ids::Match;
+use base::pattern::overlap;
 use base::uri::{SYSTEM, UriRule, is_valid_pattern};
 use codec::mqtt::Filter;
-use model::coordination::Procedure;
+use model::coordination::{Procedure, TOPICS};
+use model::security::ban::Subject;
 use model::security::policy::builtin;
 use model::security::{
     Access, Coverage, Names, Permission, PermissionSet, Policy, Resource, Rule, User, folded,
@@ -33,6 +35,7 @@ struct Question<'a> {
     permission: Permission,
     resource: Resource,
     is_shared: bool,
+    is_banned: bool,
     /// The realm's policy without any rule.
     empty: Policy,
 }
@@ -85,7 +88,8 @@ impl<'a> Question<'a> {
         }
         let empty = Policy::new(Arc::new(draft.directory.without_grants(draft.realm).unwrap_or_default()));
         let client_id = it.client_id.as_deref().unwrap_or_default();
-        Ok(Self { user: user_of(draft, it)?, client_id, permission, resource, is_shared, empty })
+        let (user, is_banned) = (user_of(draft, it)?, is_banned(draft, &it.user, client_id));
+        Ok(Self { user, client_id, permission, resource, is_shared, is_banned, empty })
     }
 
     /// `grants`: those of the user's roles for the permission.
@@ -96,6 +100,7 @@ impl<'a> Question<'a> {
     ) -> (Verdict, Ground, Vec<&'g StoredGrant>) {
         let (permission, Resource { policy, uri }) = (self.permission, &self.resource);
         match permission {
+            _ if self.is_banned => return (Verdict::Refused, Ground::Banned, Vec::new()),
             _ if self.user.is_disabled => return (Verdict::Refused, Ground::UserDisabled, Vec::new()),
             _ if !is_secured => return (Verdict::Allowed, Ground::NotSecured, Vec::new()),
             Permission::Cancel | Permission::Unsubscribe | Permission::Unregister => {
@@ -119,7 +124,10 @@ impl<'a> Question<'a> {
             Coverage::Part => (Verdict::Partly, if is_denied { Ground::Denial } else { Ground::Grant }),
             _ if !access.leaves_open(permission, *policy, uri) => (Verdict::Refused, Ground::Denial),
             _ if self.is_authorizer_asked() => (Verdict::Undecided, Ground::Authorizer),
-            _ if self.is_wider(&access) => (Verdict::Partly, Ground::WideSubscription),
+            _ if self.is_wider(&access) => (
+                if self.meets_grant(grants) { Verdict::Partly } else { Verdict::Refused },
+                Ground::WideSubscription,
+            ),
             _ if is_denied && *policy == Match::Exact => (Verdict::Refused, Ground::Denial),
             _ => (Verdict::Refused, Ground::NoGrant),
         };
@@ -171,6 +179,20 @@ impl<'a> Question<'a> {
         *policy != Match::Exact && coverage.for_subscriber(self.is_shared) == Coverage::Wider
     }
 
+    /// Whether the pattern shares a topic with a grant, or has one that needs none. Below `$SYS` both must
+    /// begin with it.
+    fn meets_grant(&self, grants: &[&StoredGrant]) -> bool {
+        let Resource { policy, uri } = &self.resource;
+        let user = if self.user.name == ANONYMOUS { "" } else { self.user.name.as_str() };
+        let names = Names { user, client_id: self.client_id };
+        let mut granted = grants.iter().filter(|it| !it.denies).filter_map(|it| it.resource.filled(names));
+        TOPICS.iter().any(|topic| self.resource.matches(topic))
+            || granted.any(|it| {
+                it.uri.starts_with(SYSTEM) == uri.starts_with(SYSTEM)
+                    && overlap((it.policy, it.uri.as_str()), (*policy, uri.as_str()))
+            })
+    }
+
     fn is_authorizer_asked(&self) -> bool {
         use Permission::{Call, Publish, Register, Subscribe};
         let authorizer = self.empty.security().authorizer.as_ref();
@@ -178,6 +200,15 @@ impl<'a> Question<'a> {
             && matches!(self.permission, Call | Publish | Register | Subscribe)
             && self.empty.may_approve(self.permission, self.resource.policy, &self.resource.uri)
     }
+}
+
+/// `user` may be an alias. It does not count in a realm without security, where nobody logs in.
+fn is_banned(draft: &Draft<'_>, user: &str, client_id: &str) -> bool {
+    let (directory, realm) = (draft.directory, draft.realm);
+    let name = directory.account(realm, &folded(user)).map_or_else(|| user.to_owned(), |(user, _)| user.name);
+    let user = Subject::parse("user", &name).ok().filter(|_| directory.is_enabled(realm));
+    let mut subjects = user.into_iter().chain(Subject::parse("client_id", client_id).ok());
+    subjects.any(|subject| draft.wall_ms < directory.bans().in_force(realm, subject).until_ms)
 }
 
 /// A stored user, or one that a token, an authenticator or a certificate may bring.
@@ -246,6 +277,10 @@ fn text(verdict: Verdict, reason: Ground, rules: &[DecidingRule], realm: &str) -
         }
         (_, Ground::Denial) => return format!("Refused by {rule}."),
         (_, Ground::NoGrant) => "Refused: no grant of the user, of its groups or of all covers it.",
+        (Verdict::Refused, Ground::WideSubscription) => {
+            "The realm has wide subscriptions, so the subscription is accepted. \
+             But it would deliver nothing, because none of its topics is granted."
+        }
         (_, Ground::WideSubscription) => {
             "No grant covers the pattern, but the realm has wide subscriptions. \
              It delivers only what is granted."
@@ -257,6 +292,7 @@ fn text(verdict: Verdict, reason: Ground, rules: &[DecidingRule], realm: &str) -
         }
         (_, Ground::Arguments) => "It depends on the key, lock, name or group in the arguments of the call.",
         (_, Ground::UserDisabled) => "Refused: the user is disabled, and cannot log in.",
+        (_, Ground::Banned) => "Refused: the user or the client id is banned.",
     };
     text.to_owned()
 }

@@ -174,6 +174,7 @@ pub enum Ground {
     Authorizer,
     Arguments,
     UserDisabled,
+    Banned,
 }
 
 // These only describe documents. The crate `security` reads them key by key, to name the one that is wrong.
