@@ -1,5 +1,6 @@
 //! Bans, and the warning about clients that flap.
 
+use crate::mqtt::endings::with_will;
 use crate::mqtt::fixture::{cluster, tcp, websocket};
 use crate::mqtt::logins::{PASSWORD, admitted, login, refusal, secured};
 use crate::mqtt::presence::next_event;
@@ -9,9 +10,10 @@ use codec::mqtt::{Connect, Qos, Reason};
 use model::metrics::Counter;
 use rig::mqtt::{begin, pass, rig};
 use serde_json::{Value, json};
+use std::time::{Duration, Instant};
 use testkit::console::{ask, list, new_token, operate};
 use testkit::endpoint::{column, run};
-use testkit::mqtt::{Client, hello};
+use testkit::mqtt::{Client, hello, persistent};
 use testkit::{Node, Wire, eventually, http};
 
 const BANS: &str = "/realms/realm1/bans";
@@ -32,12 +34,34 @@ fn a_banned_user_is_ended_and_refused_by_every_name_and_protocol() {
     let wamp = |user| testkit::Client::with_password(node.address(Wire::PLAIN), "realm1", user, PASSWORD);
     let (mut device, mut browser) = (admitted(&node, login("ann", PASSWORD)), wamp("ann").unwrap());
     let mut bob = admitted(&node, login("bob", PASSWORD));
+    for topic in ["gone", "$SYS/brokers/+/clients/late/disconnected"] {
+        let grant =
+            json!({ "roles": "all", "permissions": ["wamp.publish", "wamp.subscribe"], "topic": topic });
+        operate(&node, "POST /realms/realm1/grants", &grant);
+        assert!(!bob.subscribe(topic, Qos::Zero).is_error());
+    }
+    let mut late = with_will(persistent(V5, "late"), "gone");
+    (late.user_name, late.password) = (Some("ann".into()), Some(PASSWORD.into()));
+    late.will.as_mut().unwrap().properties.will_delay = Some(3);
+    let (late, left) = (admitted(&node, late), Instant::now());
+    drop(late);
+    next_event(&mut bob);
 
     let said = run(&node, &["ban", "add", "--user", "Annie", "--for", "10m", "--reason", "floods"]).unwrap();
+    // On a busy machine the will may have been due before the ban.
+    if left.elapsed() < Duration::from_secs(2) {
+        node.await_metric("signalbox_forbidden_total", |count| count == 1.0);
+        assert_eq!(bob.arrived(), []);
+    } else {
+        bob.unsubscribe("gone");
+        bob.arrived();
+    }
     assert!(said.starts_with("user ann is banned until 2"), "{said}");
     assert_eq!(device.ended().expect("DISCONNECT").reason, Reason::NOT_AUTHORIZED);
     assert_eq!(browser.take("GOODBYE", |message| message[0] == 6)[1]["message"], "this client is banned");
     bob.ping();
+    let answer = run(&node, &["grant", "check", "annie", "publish", "gone"]);
+    assert!(answer.unwrap_err().contains("is banned"));
     // A wrong password gets the same answer, because it is never looked at.
     for (user, secret) in [("ANN", PASSWORD), ("annie", "wrong"), ("bob", ticket.trim())] {
         assert_eq!(refusal(&node, login(user, secret)), Reason::BANNED, "{user}");

@@ -178,7 +178,7 @@ fn publish_will(session: &mut Session, core: &mut Core) {
     session.set_will(core, None);
     let item = Item::new(span, Options { expires_ms: core.capped(None), ..Options::default() }, None, false);
     core.usage.add(&item);
-    core.outbox.push_will((session.realm, session.key), item);
+    core.outbox.push_will((session.realm, session.key), Some(session.name.clone()), item);
     core.effects.count(|it| &mut it.wills, 1);
 }
 

@@ -263,7 +263,7 @@ impl Partition {
             Receiver::Will => {
                 let item = Item::new(payload, options, None, is_shared);
                 self.core.usage.add(&item);
-                return self.core.outbox.push_will((realm, 0), item);
+                return self.core.outbox.push_will((realm, 0), None, item);
             }
         };
         let (core, item) = (&mut self.core, Item::new(payload, options, group, is_shared));

@@ -17,6 +17,9 @@ pub struct Outbox {
     trays: BTreeMap<u64, VecDeque<Letter>>,
     /// By the key of their session, and sequence.
     pub wills: BTreeMap<(u64, u64), (RealmId, Item)>,
+    /// The names of these sessions, which may have ended. Snapshots do not have them.
+    #[serde(skip)]
+    pub will_names: BTreeMap<(u64, u64), String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -43,9 +46,11 @@ impl Outbox {
         self.trays.entry(relative(own, target.0)).or_default().push_back(letter);
     }
 
-    pub fn push_will(&mut self, (realm, key): (RealmId, u64), item: Item) {
+    pub fn push_will(&mut self, (realm, key): (RealmId, u64), name: Option<String>, item: Item) {
         self.sequence_last += 1;
-        self.wills.insert((key, self.sequence_last), (realm, item));
+        let place = (key, self.sequence_last);
+        self.wills.insert(place, (realm, item));
+        self.will_names.extend(name.map(|name| (place, name)));
     }
 
     pub fn wills_of(&self, key: u64) -> impl Iterator<Item = (u64, u64)> {
@@ -53,10 +58,12 @@ impl Outbox {
     }
 
     pub fn remove_wills(&mut self, usage: &mut Usage, places: impl IntoIterator<Item = (u64, u64)>) {
-        places
-            .into_iter()
-            .filter_map(|place| self.wills.remove(&place))
-            .for_each(|(_, item)| usage.remove(&item));
+        for place in places {
+            self.will_names.remove(&place);
+            if let Some((_, item)) = self.wills.remove(&place) {
+                usage.remove(&item);
+            }
+        }
     }
 
     pub fn trays(&self, own: PartitionId) -> impl Iterator<Item = (PartitionId, &VecDeque<Letter>)> {
@@ -96,6 +103,7 @@ impl Outbox {
             !tray.is_empty()
         });
         self.wills.retain(|_, (_, item)| stays(item));
+        self.will_names.retain(|place, _| self.wills.contains_key(place));
         before - usage.messages
     }
 

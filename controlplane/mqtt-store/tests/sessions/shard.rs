@@ -86,7 +86,9 @@ impl Shard {
                 let outcome =
                     if group.is_some() { self.member.map(Handed::Member) } else { Some(Handed::Sent) };
                 let outcomes = messages.iter().filter_map(|_| outcome).collect();
-                self.wills.extend(messages.into_iter().filter(|_| group.is_none()).map(|(_, body)| body));
+                // The name of its session follows a will.
+                let will = |body: Body| Body(body.0.iter().copied().take_while(|byte| *byte != 0).collect());
+                self.wills.extend(messages.into_iter().filter(|_| group.is_none()).map(|it| will(it.1)));
                 self.ups.push_back(Up::Handed { ticket, outcomes });
             }
             Down::Opened { connection, .. }

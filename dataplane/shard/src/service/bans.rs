@@ -55,6 +55,18 @@ pub(super) fn is_banned<F: Frontends>(
     sessions.bans.hits((cx.routes.realms[realm].id, cx.env.unix_ms()), user, client_id, address)
 }
 
+/// As [`is_banned`], for a client that has gone and whose address is not known any more.
+pub(crate) fn is_name_banned<F: Frontends>(
+    sessions: &Sessions<F>,
+    realm: RealmIndex,
+    user: Option<&str>,
+    client_id: &str,
+) -> bool {
+    let cx = &sessions.router.cx;
+    !sessions.bans.is_empty()
+        && sessions.bans.hits((cx.routes.realms[realm].id, cx.env.unix_ms()), user, Some(client_id), None)
+}
+
 /// A persistent session stays, and waits for the end of the ban.
 pub(super) fn end<F: Frontends>(sessions: &mut Sessions<F>, slot: Slot) {
     F::discard_will(sessions.conn(slot), false);

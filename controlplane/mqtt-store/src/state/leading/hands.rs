@@ -9,6 +9,7 @@ use crate::state::leading::Turn;
 use crate::state::leading::forwarding::read_first;
 use crate::state::session::WINDOW_MESSAGES_MAX;
 use base::ids::NodeId;
+use model::inbox::Body;
 use partitions::PartitionId;
 use partitions::log::Span;
 use std::collections::{BTreeMap, BTreeSet};
@@ -139,7 +140,13 @@ impl Partition {
                 let bodies = read_first(turn, of_realm().map(|(_, (_, item))| item.span), count);
                 let places: Vec<_> = of_realm().take(bodies.len()).map(|(place, _)| *place).collect();
                 hands.will_cursor = places.last().map_or(cursor, |&(key, sequence)| (key, sequence + 1));
-                (realm, None, Handed::Wills(places), bodies.into_iter().map(|body| (0, body)).collect())
+                let name_of = |place: &(u64, u64)| {
+                    let name = self.core.outbox.will_names.get(place);
+                    name.or_else(|| self.sessions.get(&place.0).map(|session| &session.name))
+                };
+                let messages: Vec<_> =
+                    places.iter().zip(bodies).map(|(place, body)| (0, named(body, name_of(place)))).collect();
+                (realm, None, Handed::Wills(places), messages)
             }
         };
         if messages.is_empty() {
@@ -149,6 +156,13 @@ impl Partition {
         output.push(&Event::Hand { ticket: hands.ticket_last, realm, group, messages });
         Some(Hand::Asked { ticket: hands.ticket_last, node, what })
     }
+}
+
+/// A will, followed by NUL and the name of its session, by which the shard looks for bans. Shards of release
+/// 0.1.0 ignore what follows a will.
+fn named(will: Body, name: Option<&String>) -> Body {
+    let Some(name) = name else { return will };
+    Body([&will.0[..], "\0".as_bytes(), name.as_bytes()].concat().into())
 }
 
 const PAUSE: Duration = Duration::from_millis(250);

@@ -105,7 +105,7 @@ fn take_down(sessions: &mut Sessions<impl WithMqtt>, down: Down) {
         }
         Down::Closed { connection, reason } => line_closed(sessions, connection, reason),
         Down::Hand { ticket, realm, group: None, messages } => {
-            stored_wills::publish_wills(&mut sessions.router, ticket, realm, &messages)
+            stored_wills::publish_wills(sessions, ticket, realm, &messages)
         }
         Down::Hand { ticket, realm, group: Some(name), messages } => {
             let outcomes = sessions.router.broker.serve_queue(cx, realm, &name, &messages);
