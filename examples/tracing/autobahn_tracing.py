@@ -27,7 +27,8 @@ def instrument() -> None:
 
 def _injecting(marshal: Callable[[Any], list]) -> Callable[[Any], list]:
     def wrapper(sent: Any) -> list:
-        elements, headers = marshal(sent), {}
+        elements = marshal(sent)
+        headers: dict[str, str] = {}
         PROPAGATOR.inject(headers)
         elements[OPTIONS].update({f"_{name}": value for name, value in headers.items()})
         return elements
