@@ -86,6 +86,16 @@ fn users_keep_their_passwords_and_their_topics() {
     let mut may_write = |topic| !ops.publish(topic, "", Qos::One).is_error();
     assert!(may_write("any/thing") && !may_write("$app/state"));
 
+    // Passwords alone leave the permissions of a secured realm as they are.
+    let permissions =
+        || ["grants", "users"].map(|it| operate(&node, &format!("GET /realms/realm1/{it}"), &Value::Null));
+    let before = permissions();
+    let alone = import(&node, &files[..3]).unwrap();
+    assert!(alone["remarks"].to_string().contains("adds no grant"), "{alone}");
+    assert_eq!(permissions(), before);
+    let fresh = import(&node, &[&files[..3], &["--realm", "fresh"]].concat()).unwrap();
+    assert_eq!(fresh["realms"][0]["grants"], 2);
+
     // Files as Windows saves them are the same files, and a line that cannot be read stops everything.
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("acl").display().to_string();

@@ -6,8 +6,8 @@ use crate::grammar::import::ImportCommand;
 use import::{File, Note, Plan, Realm, crossbar, mosquitto};
 use local::security_files::read_bounded;
 use model::security::Method;
-use procedures::Procedure;
-use procedures::table::{LoadSecurity, PutRealm, RealmGet, ShowRealm};
+use procedures::table::{LoadSecurity, PutRealm, RealmGet, RealmGrants, ShowRealm};
+use procedures::{Listing, Procedure};
 use security::files::{self, Declared};
 use serde_json::{Value, json};
 use std::fmt::Write as _;
@@ -25,7 +25,13 @@ impl ImportCommand {
                     realm => realm?,
                 };
                 let [passwords, acl] = [&passwords, &acl].map(|source| source.as_ref().map(Source::file));
-                load(admin, mosquitto::read(passwords, acl, &realm).map_err(refused)?, dry_run)
+                let plan = match (passwords, acl) {
+                    (Some(file), None) if has_rules(admin, &realm, dry_run)? => {
+                        mosquitto::read_users(file, &realm)
+                    }
+                    _ => mosquitto::read(passwords, acl, &realm),
+                };
+                load(admin, plan.map_err(refused)?, dry_run)
             }
             Self::Crossbar { file, dry_run } => {
                 let plan = crossbar::read(Source::read(&file)?.file(), &|name| std::env::var(name).ok());
@@ -58,12 +64,7 @@ impl Source {
 fn load(admin: &Admin, mut plan: Plan, is_dry_run: bool) -> Output {
     let (mut rows, mut parts, mut public) = (Vec::new(), Vec::new(), Vec::new());
     for mut realm in std::mem::take(&mut plan.realms) {
-        let known = match send(admin, ShowRealm { realm: realm.name.clone() }.request()) {
-            Err(OperatorError::NoNode { .. }) if is_dry_run => Value::Null,
-            // It does not exist yet. If the cause is another, the load fails for it too.
-            Err(OperatorError::Refused(_)) => Value::Null,
-            known => known?,
-        };
+        let known = known_realm(admin, &realm.name, is_dry_run)?;
         if !known.is_null() {
             keep_methods(admin, &mut realm, &mut plan)?;
         }
@@ -95,6 +96,25 @@ fn load(admin: &Admin, mut plan: Plan, is_dry_run: bool) -> Output {
         "skipped": notes(&plan.skipped), "remarks": notes(&plan.remarks),
     });
     Ok(admin.output(&report, || describe(&report)))
+}
+
+/// The settings of a realm, or null.
+fn known_realm(admin: &Admin, realm: &str, is_dry_run: bool) -> Result<Value, OperatorError> {
+    match send(admin, ShowRealm { realm: realm.to_owned() }.request()) {
+        Err(OperatorError::NoNode { .. }) if is_dry_run => Ok(Value::Null),
+        // It does not exist yet. If the cause is another, the load fails for it too.
+        Err(OperatorError::Refused(_)) => Ok(Value::Null),
+        known => known,
+    }
+}
+
+/// Whether the realm is secured or has grants.
+fn has_rules(admin: &Admin, realm: &str, is_dry_run: bool) -> Result<bool, OperatorError> {
+    if known_realm(admin, realm, is_dry_run)?.is_null() {
+        return Ok(false);
+    }
+    Ok(perform(admin, &RealmGet {}.in_realm(realm))?["security_status"] == "enabled"
+        || !Listing::of(&perform(admin, &RealmGrants::default().in_realm(realm))?).rows.is_empty())
 }
 
 /// The users that a secured realm has already keep their ways to log in.

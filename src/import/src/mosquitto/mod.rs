@@ -29,13 +29,7 @@ pub fn read(passwords: Option<File<'_>>, acl: Option<File<'_>>, realm: &str) -> 
     let acl_file = acl.unwrap_or(File { name: "no ACL file", bytes: WITHOUT_ACL.as_bytes() });
     let acl_text = acl_file.text()?;
     let rules = lines::acl(acl_file, &acl_text)?;
-    let mut import = Import {
-        file: acl_file,
-        plan: Plan::default(),
-        users: BTreeMap::new(),
-        grants: 0,
-        noted: BTreeSet::new(),
-    };
+    let mut import = Import::new(acl_file);
     let mut realm = Realm { name: realm.to_owned(), groups: vec![GROUP.to_owned()], ..Realm::default() };
     match passwords {
         Some(file) => {
@@ -69,6 +63,23 @@ pub fn read(passwords: Option<File<'_>>, acl: Option<File<'_>>, realm: &str) -> 
     Ok(Plan { realms: vec![realm], ..import.plan })
 }
 
+/// Reads a password file for a realm that has permissions of its own, and leaves those as they are.
+///
+/// # Errors
+/// The file is not of its kind.
+pub fn read_users(passwords: File<'_>, realm: &str) -> Result<Plan, Error> {
+    let text = passwords.text()?;
+    let mut import = Import::new(passwords);
+    import.read_passwords(passwords, &text)?;
+    let remark = "it is secured or has grants, so without --acl the import adds no grant; give new users \
+                  grants or groups";
+    import.plan.remark(format!("realm {realm}"), remark);
+    let users = import.users.into_iter().map(|(key, (_, user))| (key, user)).collect();
+    let realm =
+        Realm { name: realm.to_owned(), methods: [Method::Password].into(), users, ..Realm::default() };
+    Ok(Plan { realms: vec![realm], ..import.plan })
+}
+
 struct Import<'a> {
     /// The ACL file.
     file: File<'a>,
@@ -81,6 +92,10 @@ struct Import<'a> {
 }
 
 impl<'a> Import<'a> {
+    fn new(file: File<'a>) -> Self {
+        Self { file, plan: Plan::default(), users: BTreeMap::new(), grants: 0, noted: BTreeSet::new() }
+    }
+
     fn read_passwords(&mut self, file: File<'_>, text: &'a str) -> Result<(), Error> {
         let mut hashes = BTreeMap::<_, BTreeSet<_>>::new();
         for (name, hash) in lines::passwords(text).filter_map(|it| it.entry) {
