@@ -38,6 +38,13 @@ fn a_context_keeps_addresses_and_credentials_to_itself() {
     run(sb("grant add ann publish a")).text();
     run(sb("pub a 1")).text();
     run(sb("pub a 1 --context edge")).fails(4, "");
+    // Another user gets the password of the environment, and never that of the context.
+    feed(node.command(&words("user add bob --password-stdin")), b"battery staple").text();
+    local("grant add bob publish a").text();
+    run(sb("pub a 1 --user bob")).fails(2, "no password for bob");
+    let mut command = sb("pub a 1 --user bob");
+    command.env("SIGNALBOX_PASSWORD", "battery staple");
+    run(command).text();
     // The credentials of the context in use stay away from an address that the command names.
     run(sb(&format!("user list --url {url}"))).fails(1, "SIGNALBOX_TOKEN");
     run(sb(&format!("pub a 1 --realm shop --url rs://{listener}"))).fails(4, "");

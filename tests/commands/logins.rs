@@ -25,9 +25,17 @@ fn every_method_works_on_every_listener() {
     let public = hex::encode(Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap().public_key().as_ref());
     folder.write("key", &hex::encode(&[7; 32]));
     folder.write("password", "correct horse\n");
+    run(sb("realm secure realm1 --methods password")).text();
+    run(sb("realm certificates realm1")).fails(0, "realm secure realm1 --methods tls,password`");
+    run(sb("realm certificates realm1 --off")).text();
     run(sb("realm secure realm1 --methods wamp-scram,scram,wampcra,password,ticket,cryptosign,tls")).text();
     run(sb(&format!("user add ann --key {public} --password-file {at}/password"))).text();
     run(sb("grant add ann publish,subscribe open. --match prefix")).text();
+    for question in ["publish open/a", "subscribe open/#", "subscribe open.>", "subscribe open.*.c"] {
+        run(sb(&format!("grant check ann {question}"))).text();
+    }
+    run(sb("grant check ann publish open/a --match exact")).fails(1, "");
+    run(sb("pub open/a 1 --user ann")).fails(2, "no password for ann");
     folder.write("ticket", &run(sb("ticket issue ann")).text());
     folder.write("api-key", &run(sb("api-key add ann shell")).text());
 

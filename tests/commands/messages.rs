@@ -5,6 +5,7 @@ use codec::mqtt::{Qos, Version};
 use serde_json::json;
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
+use testkit::tls::Folder;
 use testkit::{Client, Node, Setup, Wire, eventually, mqtt};
 
 #[test]
@@ -19,7 +20,8 @@ fn events_keep_their_values_and_bytes() {
     let event = client.event();
     assert_eq!((&event[4], &event[5]), (&args, &json!({"unit": "kPa"})));
     feed(sb("pub a.b --text"), b"1\n").text();
-    assert_eq!(feed(sb("pub a.b --lines --json"), b"2\n\xff").json().len(), 2);
+    let receipts = feed(sb("pub a.b --lines --json"), b"2\n\xff").json();
+    assert!(receipts.len() == 2 && receipts[0]["publication_id"].is_u64(), "{receipts:?}");
     assert_eq!(
         people.end().text(),
         "a.b 007 -1.5 {\"c\":[true]} \\x1b[2J unit=kPa\na.b 1\\n\na.b 2\na.b \\xff\n"
@@ -65,7 +67,7 @@ fn mqtt_topics_are_those_of_devices() {
     device.subscribe("to/#", Qos::Two);
     let by_wamp = format!("--url rs://{}", node.address(Wire::PLAIN));
     for (qos, by) in [(0, "--mqtt"), (1, &by_wamp), (2, "--realm farm")] {
-        let subscriber = Running::ready(sb(&format!("sub v1.2/+/# -n 2 {by}")));
+        let subscriber = Running::ready(sb(&format!("sub v1.2/+/# -n 2 --qos {qos} {by}")));
         device.publish("v1.2", "not this", Qos::One);
         device.publish("v1.2/living room", "21.50", Qos::One);
         device.publish("v1.2//b", b"\xff\n", Qos::One);
@@ -79,8 +81,18 @@ fn mqtt_topics_are_those_of_devices() {
     let kept = json!({"topic": "kept/a", "payload": "on", "retained": true});
     assert_eq!(run(sb("sub kept/# -n 1 --json")).json(), [kept]);
     assert_eq!(run(sb("sub iot.kept.a -n 1")).text(), "iot.kept.a on\n");
+    run(sb(&format!("pub kept/a  --retain {by_wamp}"))).text();
+    run(sb("sub kept/# --timeout 0.2")).fails(6, "received: 0");
+    run(sb(&format!("pub kept/a on --client-id me {by_wamp}"))).fails(2, "that of a WAMP listener");
+    run(sb("sub kept.a --client-id me")).fails(2, "--client-id needs MQTT");
     run(sb("pub kept/# on")).fails(2, "wildcards");
     run(sb("pub kept/a on --realm other")).fails(4, "no_such_realm");
+
+    let folder = Folder::new();
+    let text = format!("data_dir = {:?}\n[admin]\naddress = \"127.0.0.1:0\"\n{tables}", folder.path());
+    folder.write("mqtt.toml", &text);
+    run(bare(&words(&format!("call a --config {}/mqtt.toml", folder.path().display()))))
+        .fails(3, "no WAMP listener");
 }
 
 #[test]
@@ -118,5 +130,7 @@ fn calls_get_an_echo_a_fixed_answer_or_the_output_of_a_command() {
     let pid = eventually("the command runs", || std::fs::read_to_string(&noted).ok()?.trim().parse().ok());
     caller.interrupt().fails(130, "");
     testkit::node::await_end(pid);
-    run(sb("call shell slow /dev/null --timeout 100ms")).fails(6, "");
+    let late = run(sb("call shell slow /dev/null --timeout 100ms --json"));
+    assert!(late.out.starts_with(br#"{"error":"wamp.error.timeout""#), "{late:?}");
+    late.fails(6, "");
 }

@@ -22,7 +22,9 @@ mod subscribe;
 mod values;
 mod wamp;
 
+use crate::address::Protocol;
 use crate::commands::Admin;
+use crate::contexts::Login;
 use crate::grammar::messaging::{Joining, MessagingCommand};
 use crate::print_message;
 use failure::{Failure, Result, Status, expiry};
@@ -116,8 +118,12 @@ fn perform(
         (false, true) => Form::Raw,
         (false, false) => Form::Text,
     };
-    let login = joining.login.clone().read(admin.context.login.clone()).map_err(Failure::local)?;
-    let mut route = Route::find(admin, joining.realm.clone(), login, plan.prefers_mqtt)?;
+    let mut route =
+        Route::find(admin, joining.realm.clone(), credentials(admin, joining)?, plan.prefers_mqtt)?;
+    if plan.client_id.is_some() && route.address.protocol != Protocol::Mqtt {
+        let cause = why_wamp(admin, &route.login, plan);
+        return Err(Status::Usage.because(format_args!("--client-id needs MQTT, but {cause}")));
+    }
     route.client_id = plan.client_id.unwrap_or_default().to_owned();
     if !plan.timeout.is_zero() {
         route.patience = plan.timeout.clamp(PATIENCE_MIN, route.patience);
@@ -150,6 +156,31 @@ fn perform(
     // A name lookup may still block its thread.
     runtime.shutdown_background();
     outcome
+}
+
+fn credentials(admin: &Admin, joining: &Joining) -> Result<Login> {
+    let known = &admin.context.login;
+    let others = if joining.login.differs_from(known) { Login::of_any_user() } else { known.clone() };
+    let login = joining.login.clone().read(others).map_err(Failure::local)?;
+    if let Some(user) = login.user.as_ref().filter(|_| login.lacks_password()) {
+        return Err(Status::Usage.because(format_args!(
+            "no password for {user}; type it at a terminal, or give --password-file, --password-stdin or \
+             SIGNALBOX_PASSWORD. Other logins are --ticket-file, --key-file, --cert and --method trust"
+        )));
+    }
+    Ok(login)
+}
+
+const fn why_wamp(admin: &Admin, login: &Login, plan: &Plan<'_>) -> &'static str {
+    if admin.context.client_url.is_some() {
+        "the URL is that of a WAMP listener"
+    } else if !plan.prefers_mqtt {
+        "a topic is taken as a URI of WAMP; see --mqtt"
+    } else if login.key.is_some() || login.method.is_some() {
+        "--method and --key-file choose WAMP"
+    } else {
+        "no MQTT listener is known for this realm; name one with --url"
+    }
 }
 
 /// Connects again only after a first session, so that a wrong address shows at once.

@@ -118,6 +118,19 @@ impl Context {
 }
 
 impl Login {
+    /// The password of the environment, which is for whichever user the command line names.
+    pub fn of_any_user() -> Self {
+        Self { password: variable(PASSWORD_VARIABLE), ..Self::default() }
+    }
+
+    /// Whether it names a user, and has nothing to prove that with.
+    pub fn lacks_password(&self) -> bool {
+        let has_secret =
+            [&self.password, &self.ticket, &self.key].into_iter().flatten().any(|it| !it.is_empty());
+        let needs_none = self.cert.is_some() || matches!(self.method.as_deref(), Some("trust" | "anonymous"));
+        self.user.is_some() && !has_secret && !needs_none
+    }
+
     pub const fn has_secret(&self) -> bool {
         self.password.is_some() || self.ticket.is_some() || self.key.is_some()
     }

@@ -41,7 +41,10 @@ async fn call(args: &Call, arguments: Arguments, session: &mut Wamp, printer: &P
         let message = tokio::select! {
             biased;
             message = session.receive() => message?,
-            () = expiry(start, args.timeout) => return Err(Status::Timeout.because("no result in time")),
+            () = expiry(start, args.timeout) => {
+                show_error(wamp::TIMEOUT, Arguments::default(), printer).await;
+                return Err(Status::Timeout.because("no result in time"));
+            }
         };
         match message.code {
             _ if message.id != request => {}
@@ -85,11 +88,14 @@ async fn fail(error: Received, printer: &Printer) -> Result {
         uri if REFUSALS.contains(&uri) => Status::Refused,
         _ => Status::CalleeError,
     });
-    if printer.form == Form::Json {
-        let _ =
-            printer.object([("error", error.uri.into())].into_iter().chain(error.arguments.fields())).await;
-    }
+    show_error(&error.uri, error.arguments, printer).await;
     Err(failure)
+}
+
+async fn show_error(uri: &str, arguments: Arguments, printer: &Printer) {
+    if printer.form == Form::Json {
+        let _ = printer.object([("error", uri.into())].into_iter().chain(arguments.fields())).await;
+    }
 }
 
 const REFUSALS: [&str; 8] = [

@@ -39,7 +39,6 @@ impl<'a> Authenticator<'a> {
             }
             None if login.password.is_some() => vec!["wampcra", "wamp-scram", "scram", "password", "ticket"],
             None if login.cert.is_some() => vec!["tls"],
-            None if login.user.is_some() => vec!["trust"],
             None => Vec::new(),
         };
         Ok(Self { login, methods, key, nonce: BASE64_STANDARD.encode(random), verifier: None })

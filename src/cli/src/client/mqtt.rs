@@ -15,7 +15,7 @@ pub struct Mqtt {
 impl Mqtt {
     pub async fn join(link: Link, route: &Route) -> Result<Self> {
         let (login, mut session) = (&route.login, Self { link, receive_max: u16::MAX });
-        if login.key.is_some() || login.method.is_some() {
+        if login.key.is_some() || login.method.as_deref().is_some_and(|method| method != "trust") {
             return Err(
                 Status::Usage.because("--method and --key-file are for WAMP; use a ws:// or rs:// URL")
             );

@@ -54,8 +54,9 @@ pub async fn run(args: &Pub, session: &mut Session, route: &Route, printer: &Pri
         };
         if let Some(publication) = done.filter(|_| printer.form == Form::Json) {
             // All messages go out even if nobody reads the receipts.
-            let _ =
-                printer.object([("topic", args.topic.as_str().into()), ("publication", publication)]).await;
+            let _ = printer
+                .object([("topic", args.topic.as_str().into()), ("publication_id", publication)])
+                .await;
         }
     }
     Ok(())
@@ -81,6 +82,7 @@ fn send(args: &Pub, session: &mut Session, route: &Route, piece: &Piece, id: u16
     let uri = route.space.uri(&args.topic, &mut uri).map_err(|error| Status::Usage.because(error))?;
     let (serializer, payload) = route.space.format(uri).payload(&bytes, &mut wrapped);
     options.push(("_mqtt", OwnedValue::dict([("qos", args.qos)])));
+    options.extend(args.retain.then(|| ("_as_mqtt", true.into())));
     session.request(code::PUBLISH, options, uri, Arguments::of(serializer, payload)).map(drop)
 }
 

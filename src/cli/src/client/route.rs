@@ -118,7 +118,12 @@ fn choose(
             (unfit(listener), *protocol != Protocol::Mqtt, listener.socket.is_some())
         })
         .ok_or_else(|| {
-            Status::NoConnection.because("the node has no listener to use; name one with --url")
+            let has_wamp =
+                listeners.iter().any(|it| !matches!(it.transport, Transport::Mqtt | Transport::Http));
+            Status::NoConnection.because(match has_wamp {
+                true => "the node has no listener to use; name one with --url",
+                false => "the node has no WAMP listener; add one, or for MQTT give an mqtt:// URL with --url",
+            })
         })?;
     let ip = match listener.address {
         SocketAddr::V4(any) if any.ip().is_unspecified() => Ipv4Addr::LOCALHOST.into(),

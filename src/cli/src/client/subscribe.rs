@@ -14,7 +14,7 @@ use base::ids::Match;
 use base::uri::{OPEN_END, is_reserved, split_end};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use codec::mqtt::{Options, Packet, RetainHandling, Subscribe, matches};
+use codec::mqtt::{Ack, Kind, Options, Packet, Properties, Qos, RetainHandling, Subscribe, matches};
 use codec::topics::{Format, Space};
 use codec::wamp::OwnedValue;
 use codec::wamp::message::code;
@@ -69,7 +69,9 @@ impl<'a> Subscriber<'a> {
     async fn by_mqtt(&self, session: &mut Mqtt, printer: &Printer) -> Result {
         let retain_handling =
             if self.args.no_retained { RetainHandling::Never } else { RetainHandling::Always };
-        let options = Options { retain_handling, ..Options::default() };
+        let qos = Qos::new(self.args.qos).unwrap_or_default();
+        let ack = |kind, id| Packet::Ack(Ack::new(kind, id), Properties::default());
+        let options = Options { qos, retain_handling, ..Options::default() };
         let filters = self.args.topics.iter().map(|filter| (filter.clone(), options)).collect();
         session.send(&Packet::Subscribe(Subscribe { id: 1, filters, ..Subscribe::default() }))?;
         while self.wants_more() {
@@ -79,8 +81,14 @@ impl<'a> Subscriber<'a> {
                     self.announce();
                 }
                 Packet::Publish(it) => {
-                    self.show(printer, &it.topic, Body::Mqtt(it.payload), it.retain).await?
+                    self.show(printer, &it.topic, Body::Mqtt(it.payload), it.retain).await?;
+                    match it.qos {
+                        Qos::Zero => {}
+                        Qos::One => session.send(&ack(Kind::Puback, it.id))?,
+                        Qos::Two => session.send(&ack(Kind::Pubrec, it.id))?,
+                    }
                 }
+                Packet::Ack(it, _) if it.kind == Kind::Pubrel => session.send(&ack(Kind::Pubcomp, it.id))?,
                 _ => {}
             }
         }

@@ -3,8 +3,8 @@
 use crate::commands::{Admin, DEFAULT_REALM, OperatorError, Output, TRAFFIC, call, send, table};
 use base::time::iso_8601;
 use procedures::table::{
-    ApiKeyAdd, CallProcedure, GrantCreate, RealmGet, RealmList, SecurityIsEnabled, ShowRealm, ShowStatus,
-    TicketIssue, WebhookList,
+    ApiKeyAdd, CallProcedure, GrantCreate, RealmGet, RealmList, RealmUpdate, SecurityIsEnabled, ShowRealm,
+    ShowStatus, TicketIssue, WebhookList,
 };
 use procedures::{Listing, Procedure, Request};
 use security::grant::{STAR, mqtt_advice};
@@ -59,6 +59,7 @@ pub fn order(admin: &Admin, wanted: &Wanted) -> Output {
     let mut result = result.map_err(|error| with_realm_advice(admin, &wanted.request, error))?;
     add_traffic_rules(admin, &wanted.request, &mut result);
     warn_of_useless_ticket(admin, &wanted.request);
+    warn_of_useless_certificates(admin, &wanted.request);
     warn_of_missing_bridge(admin, &wanted.request);
     match wanted.show {
         Show::Decision if result["verdict"] != "allowed" && result["verdict"] != "partly" => {
@@ -131,15 +132,33 @@ fn warn_of_missing_bridge(admin: &Admin, request: &Request) {
 fn warn_of_useless_ticket(admin: &Admin, request: &Request) {
     let is_issued = request.is::<TicketIssue>() || request.is::<ApiKeyAdd>();
     if let Some(realm) = request.args.first().and_then(Value::as_str).filter(|_| is_issued)
-        && let Ok(settings) = perform(admin, &RealmGet {}.in_realm(realm))
-        && settings["authmethods"].as_array().is_some_and(|all| all.iter().all(|method| method != "ticket"))
+        && let Some(methods) = methods_without(admin, realm, "ticket")
     {
-        let methods = cell(&settings["authmethods"]).replace(' ', "");
         crate::print_message(&format!(
             "warning: realm {realm} refuses tickets and API keys until \
              `signalbox realm secure {realm} --methods {methods},ticket`"
         ));
     }
+}
+
+fn warn_of_useless_certificates(admin: &Admin, request: &Request) {
+    if let [Value::String(realm), settings] = &request.args[..]
+        && request.is::<RealmUpdate>()
+        && settings["certificates"].is_object()
+        && let Some(methods) = methods_without(admin, realm, "tls")
+    {
+        crate::print_message(&format!(
+            "warning: realm {realm} refuses certificates until \
+             `signalbox realm secure {realm} --methods tls,{methods}`"
+        ));
+    }
+}
+
+/// The login methods of a realm as `--methods` takes them, if `wanted` is not among them.
+fn methods_without(admin: &Admin, realm: &str, wanted: &str) -> Option<String> {
+    let settings = perform(admin, &RealmGet {}.in_realm(realm)).ok()?;
+    let lacks_it = settings["authmethods"].as_array()?.iter().all(|method| method != wanted);
+    lacks_it.then(|| cell(&settings["authmethods"]).replace(' ', ""))
 }
 
 /// A warning after a grant whose URI is written as an MQTT topic or a shell pattern.

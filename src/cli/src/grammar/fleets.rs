@@ -1,5 +1,6 @@
 //! The arguments of `grant check` and `realm certificates`.
 
+use super::messaging::{looks_like_mqtt, pattern};
 use base::ids::Match;
 use clap::Args;
 use clap::builder::PossibleValuesParser;
@@ -13,12 +14,12 @@ pub struct CheckArgs {
     user: String,
     /// Such as call, publish, subscribe or register
     permission: String,
-    /// A procedure, topic or pattern
+    /// A URI, a pattern such as com.example.> or com.*.news, or an MQTT topic or filter such as sensors/#
     uri: String,
-    /// How the URI of a subscription or registration is compared
+    /// Take URI as it is, and compare it in this way
     #[arg(long = "match", value_parser = PossibleValuesParser::new(Match::NAMES))]
     policy: Option<String>,
-    /// It is an MQTT topic or filter, such as devices/pump/#
+    /// Take URI as MQTT's, though it has no /, + or #
     #[arg(long, conflicts_with = "policy")]
     mqtt: bool,
     /// The client id of an MQTT client
@@ -51,8 +52,17 @@ pub struct CertificateArgs {
 impl CheckArgs {
     pub(super) fn question(self) -> Explain {
         let Self { user, permission, uri, policy, mqtt, client_id, groups } = self;
-        let (uri, topic) = if mqtt { (None, Some(uri)) } else { (Some(uri), None) };
         let (permission, groups) = (long_name(&permission), (!groups.is_empty()).then(|| groups.join(",")));
+        let is_of_topics = matches!(&*permission, "wamp.publish" | "wamp.subscribe");
+        let (uri, policy, topic) = match policy {
+            Some(policy) => (Some(uri), Some(policy), None),
+            None if mqtt || is_of_topics && looks_like_mqtt(&uri) => (None, None, Some(uri)),
+            None if matches!(&*permission, "wamp.subscribe" | "wamp.register") => {
+                let (policy, uri) = pattern(&uri, None);
+                (Some(uri), Some(policy.name().to_owned()), None)
+            }
+            None => (Some(uri), None, None),
+        };
         Explain { user, permission, uri, policy, topic, client_id, groups }
     }
 }

@@ -36,6 +36,11 @@ pub struct LoginArgs {
 }
 
 impl LoginArgs {
+    /// Whether it names another user than `others` do.
+    pub fn differs_from(&self, others: &Login) -> bool {
+        self.user.is_some() && others.user.is_some() && self.user != others.user
+    }
+
     /// Reads the secrets. `others` has those of the environment and the context.
     pub fn read(self, others: Login) -> io::Result<Login> {
         let read = |file: Option<PathBuf>| file.as_deref().map(read_file).transpose();
@@ -46,9 +51,7 @@ impl LoginArgs {
         let (ticket, key) = (read(self.ticket_file)?, read(self.key_file)?);
         let Self { user, method, cert, cert_key, .. } = self;
         let mut login = Login { user, method, password, ticket, key, cert, cert_key }.or(others);
-        let needs_none =
-            login.cert.is_some() || matches!(login.method.as_deref(), Some("trust" | "anonymous"));
-        if login.user.is_some() && !login.has_secret() && !needs_none && io::stdin().is_terminal() {
+        if login.lacks_password() && io::stdin().is_terminal() {
             login.password = Some(ask("password: ")?);
         }
         Ok(login)

@@ -62,6 +62,9 @@ pub struct Sub {
     /// End after this time; 0: never
     #[arg(long, value_name = "SECONDS", default_value = "0", value_parser = duration)]
     pub timeout: Duration,
+    /// The highest QoS at which messages come over MQTT
+    #[arg(short, long, default_value_t = 0, value_parser = clap::value_parser!(u8).range(..=2))]
+    pub qos: u8,
     /// Leave out retained messages
     #[arg(long)]
     pub no_retained: bool,
@@ -178,8 +181,12 @@ pub struct Joining {
 
 impl Spelling {
     pub fn is_mqtt(&self, topic: &str) -> bool {
-        self.mqtt || !self.wamp && topic.contains(['/', '+', '#'])
+        self.mqtt || !self.wamp && looks_like_mqtt(topic)
     }
+}
+
+pub(super) fn looks_like_mqtt(topic: &str) -> bool {
+    topic.contains(['/', '+', '#'])
 }
 
 /// Seconds, or a number with `ms`, `s`, `m` or `h`.
