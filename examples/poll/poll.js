@@ -3,7 +3,7 @@
 const ROUTER = "http://127.0.0.1:18080";
 
 const list = /** @type {HTMLElement} */ (document.querySelector("main"));
-const status = /** @type {HTMLElement} */ (document.querySelector("[role=status]"));
+const note = /** @type {HTMLElement} */ (document.querySelector("[role=status]"));
 /** @type {Map<string, HTMLButtonElement>} */
 const buttons = new Map();
 
@@ -14,9 +14,9 @@ const buttons = new Map();
 async function vote(choice) {
   try {
     const response = await fetch(`${ROUTER}/call/poll.vote`, { method: "POST", body: JSON.stringify([choice]) });
-    status.textContent = response.ok ? `You voted for ${choice}.` : (await response.json()).message;
+    note.textContent = response.ok ? `You voted for ${choice}.` : (await response.json()).message;
   } catch {
-    status.textContent = "The router cannot be reached.";
+    note.textContent = "The router cannot be reached.";
   }
 }
 
@@ -35,6 +35,6 @@ function show(counts) {
 
 // The browser reconnects by itself, and then gets the retained counts again.
 const results = new EventSource(`${ROUTER}/subscribe/poll.results?retained`);
-results.onopen = () => (status.textContent = "");
-results.onerror = () => (status.textContent = "The router cannot be reached.");
+results.onopen = () => (note.textContent = "");
+results.onerror = () => (note.textContent = "The router cannot be reached.");
 results.onmessage = (event) => show(JSON.parse(event.data).args[0]);
