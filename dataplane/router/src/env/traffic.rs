@@ -84,7 +84,8 @@ pub struct Client<'a> {
     pub realm: RealmId,
     pub session: u64,
     pub authid: &'a str,
-    pub is_mqtt: bool,
+    /// It writes topics as MQTT does.
+    pub has_levels: bool,
 }
 
 /// Counts the messages that a session has sent together.
@@ -187,7 +188,7 @@ impl Sampler {
         if let Some((entry, scale)) = self.add_to_uri(Kind::Procedures, realm, &procedure, &seen) {
             entry.sums.add_latency(&seen, scale);
         }
-        self.add_to_client(Client { realm, session, authid: "", is_mqtt: false }, &seen);
+        self.add_to_client(Client { realm, session, authid: "", has_levels: false }, &seen);
     }
 
     pub fn entries(&self, kind: Kind) -> &[Entry] {
@@ -320,7 +321,7 @@ impl Tally<'_> {
         self.total.bytes += seen.bytes;
         self.total.errors += seen.errors;
         let (entry, _) = self.sampler.add_to_uri(kind, self.client.realm, uri, seen)?;
-        entry.is_mqtt |= self.client.is_mqtt;
+        entry.is_mqtt |= self.client.has_levels;
         Some(entry)
     }
 }
@@ -344,7 +345,7 @@ mod tests {
     const REALM: RealmId = RealmId(1);
 
     fn client(session: u64) -> Client<'static> {
-        Client { realm: REALM, session, authid: "ann", is_mqtt: false }
+        Client { realm: REALM, session, authid: "ann", has_levels: false }
     }
 
     fn watching(start: Instant) -> Sampler {

@@ -21,6 +21,11 @@ pub(crate) struct Outgoing {
 }
 
 impl Conn {
+    /// Whether its client writes topics as levels, and not as URIs.
+    pub fn has_levels(&self) -> bool {
+        self.mqtt.is_some()
+    }
+
     /// The frames that the next send takes from the queue.
     pub fn next_send(&self) -> impl Iterator<Item = &[u8]> {
         self.out.frames(if self.tls.is_some() { SEAL_BYTES } else { usize::MAX })

@@ -154,5 +154,5 @@ fn client<'a>(clients: &'a Conns, routes: &Routes, slot: Slot) -> Option<Client<
     let conn = clients.find(slot)?;
     let session = conn.session.as_deref()?;
     let (realm, authid) = (routes.realms[session.realm].id, &*session.identity.authid);
-    Some(Client { realm, session: session.id, authid, is_mqtt: conn.mqtt.is_some() })
+    Some(Client { realm, session: session.id, authid, has_levels: conn.has_levels() })
 }
