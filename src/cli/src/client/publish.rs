@@ -49,7 +49,8 @@ pub async fn run(args: &Pub, session: &mut Session, route: &Route, printer: &Pri
                 (open, waiting_since) = (open.saturating_sub(1), Instant::now());
             }),
             () = expiry(waiting_since, args.timeout), if open > 0 => {
-                return Err(Status::Timeout.because(format_args!("messages not acknowledged in time: {open}")));
+                let cause = format!("messages not acknowledged in time: {open}");
+                return Err(Status::Timeout.because(cause));
             }
         };
         if let Some(publication) = done.filter(|_| printer.form == Form::Json) {

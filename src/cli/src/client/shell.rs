@@ -86,7 +86,9 @@ impl Shell {
                 answer = job.run(reading, request, &sender) => {
                     answer.unwrap_or_else(|error| Answer::Error(RUNTIME_ERROR, error.to_string()))
                 }
-                () = expiry(Instant::now(), timeout) => Answer::Error(wamp::TIMEOUT, "the command took too long".into()),
+                () = expiry(Instant::now(), timeout) => {
+                    Answer::Error(wamp::TIMEOUT, "the command took too long".into())
+                }
             };
             let _ = sender.send((request, answer)).await;
         });

@@ -117,7 +117,8 @@ impl Admin {
                 let trusted = local::tls::trusted(config, runs(config, CONTROL_LOCK));
                 let trusted = trusted.map_err(|source| self.unreached(source))?;
                 let of_node = || std::fs::read_to_string(config.data_dir.join(OPERATOR_FILE)).ok();
-                let (address, tls) = (admin_address(config), (!trusted.is_empty()).then(|| Tls::pinned(trusted)));
+                let address = admin_address(config);
+                let tls = (!trusted.is_empty()).then(|| Tls::pinned(trusted));
                 let (host, port) = (address.ip().to_string(), address.port());
                 Ok(Server { host, port, base: String::new(), tls, token: token.or_else(of_node) })
             }
