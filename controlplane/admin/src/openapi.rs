@@ -138,11 +138,11 @@ mod tests {
     use super::*;
 
     /// Generated clients name their classes after these.
-    const COMPONENTS: &str = "ApiSummary Backup Binding Cluster Conflict Consensus Core DataPlane Error \
-        Fence Grant GrantInput Group GroupInput History KeyValue Limits Lock LockOwner Match MqttSession \
-        NeedsRestart Node Partitions PasswordOptions Realm RealmChange RealmInput Registration Resource Role \
-        RoleRules Security SecurityInput Session Setting Source Status Subscription Ticket TicketCheck User \
-        UserInput";
+    const COMPONENTS: &str = "ApiSummary Backup Ban Binding Cluster Conflict Consensus Core DataPlane \
+        Decision Error Fence Grant GrantInput Group GroupInput History KeyValue Limits Lock LockOwner Match \
+        MqttSession NeedsRestart Node Partitions PasswordOptions Realm RealmChange RealmInput Registration \
+        Resource Role RoleRules Security SecurityInput Session Setting Source Status Subscription Ticket \
+        TicketCheck User UserInput";
 
     #[test]
     fn components_keep_their_names_and_integers_have_64_bits() {
