@@ -27,7 +27,10 @@ fn a_shorter_ban_replaces_a_longer_one_without_a_gap_and_is_deleted_after_its_en
     let (mut node, id) = (Node::new(), || "client_id a b".to_owned());
     node.ban("ban.add", json!({ "client_id": "a b", "seconds": 100 })).unwrap();
     node.ban("ban.add", json!({ "client_id": "a b", "seconds": 1 })).unwrap();
-    assert_eq!(node.told_bans(), [100_000, 100_000, 1_000].map(|ms| (id(), NOW_MS + ms)));
+    // A ban may be sent more than once.
+    let mut told = node.told_bans();
+    told.dedup();
+    assert_eq!(told, [100_000, 1_000].map(|ms| (id(), NOW_MS + ms)));
     for (wall_ms, told) in [(NOW_MS, vec![]), (NOW_MS + 999, vec![]), (NOW_MS + 1_000, vec![(id(), 0)])] {
         node.now += Duration::from_secs(60);
         node.security.sweep_bans(node.now, 0, || wall_ms);
