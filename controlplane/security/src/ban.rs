@@ -134,7 +134,7 @@ impl Bans {
             .flat_map(move |(_, ban)| ban.terms.iter().map(move |it| it.key(realm, &ban.subject)))
     }
 
-    /// What the data plane has to know of a subject.
+    /// A subject's current ban, in the form that is sent to the data plane.
     pub fn in_force(&self, realm: &str, subject: Subject) -> Ban {
         let last = self.get(realm, &subject).and_then(|ban| ban.terms.last());
         Ban { subject, until_ms: last.map_or(0, |term| term.until_ms) }

@@ -55,7 +55,7 @@ pub fn list(draft: &Draft<'_>, page: &Page) -> Vec<Ban> {
     page.select(in_force).map(|(subject, term)| show(subject, term, draft.wall_ms)).collect()
 }
 
-/// Whom an order means, with an alias replaced by the name of its user, and as it was given.
+/// The subject of an order twice: with an alias resolved to its user, and as it was given.
 fn subjects(
     draft: &Draft<'_>,
     Banned { user, client_id, address }: Banned,

@@ -53,7 +53,7 @@ pub struct Admitted<'a> {
     state: &'a str,
 }
 
-/// Who has sent a message.
+/// The sender of a traced message.
 #[derive(Clone, Copy, Debug)]
 pub struct Sender<'a> {
     pub realm: &'a str,

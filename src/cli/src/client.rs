@@ -37,7 +37,7 @@ use subscribe::Subscriber;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout};
 
-/// What differs between the commands, besides their work.
+/// Options that differ between the client commands.
 #[derive(Default)]
 struct Plan<'a> {
     is_raw: bool,

@@ -9,7 +9,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Whom a ban is for, in the one spelling that [`Subject::parse`] gives.
+/// The banned user, client id or network, normalised by [`Subject::parse`].
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum Subject {
     User(String),

@@ -12,7 +12,7 @@ json_types! {
         kind: &'static str,
         value: String,
         reason: String,
-        /// Who added it.
+        /// The administrator who added the ban.
         by: String,
         created: String,
         until: String,

@@ -1,4 +1,4 @@
-//! What the shards of a node share for their spans. Only sampled messages touch it.
+//! State for spans that all shards of a node share. Only sampled messages touch it.
 
 use base::leaky_bucket::LeakyBucket;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

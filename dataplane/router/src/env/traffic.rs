@@ -64,7 +64,7 @@ pub struct Watch {
     pub since: Instant,
     until: Instant,
     pub sums: Sums,
-    /// Who may see payloads, and until when. Without any, no payloads are kept.
+    /// Users who may see payloads, each with an expiry. Without any, no payloads are kept.
     readers: Vec<(String, Instant)>,
 }
 

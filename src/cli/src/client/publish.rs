@@ -78,7 +78,7 @@ fn send(args: &Pub, session: &mut Session, route: &Route, piece: &Piece, id: u16
     if !args.spelling.is_mqtt(&args.topic) {
         return session.request(code::PUBLISH, options, &args.topic, args.content.arguments(piece)).map(drop);
     }
-    // What the node would make of the MQTT message.
+    // Maps the MQTT message to a WAMP publication, as the node would.
     let (mut uri, mut wrapped, bytes) = (String::new(), Vec::new(), args.content.payload(piece));
     let uri = route.space.uri(&args.topic, &mut uri).map_err(|error| Status::Usage.because(error))?;
     let (serializer, payload) = route.space.format(uri).payload(&bytes, &mut wrapped);

@@ -11,7 +11,7 @@ pub struct Arguments {
     pub kwargs: Vec<(String, OwnedValue)>,
 }
 
-/// What the bytes of an argument may become. Bytes that are not UTF-8 always stay bytes.
+/// How the bytes of an argument are interpreted. Bytes that are not UTF-8 always stay bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reading {
     JsonOrText,

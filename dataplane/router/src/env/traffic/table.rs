@@ -53,7 +53,7 @@ pub struct Last {
     pub form: Option<(Serializer, usize)>,
 }
 
-/// What happened at one moment.
+/// The counts of one observation.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Seen {
     pub messages: usize,

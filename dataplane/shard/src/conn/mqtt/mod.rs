@@ -153,7 +153,7 @@ impl Conn {
         }
     }
 
-    /// What a presence event tells about MQTT clients only.
+    /// The fields of a presence event that only MQTT clients have.
     pub fn connect_options(&self) -> Option<[(&'static str, OwnedValue); 3]> {
         let mqtt = self.mqtt.as_ref()?;
         Some([
